@@ -6,8 +6,8 @@ import asyncio
 import inspect
 import math
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ CALLS_PER_STRANGER_MAX: Final = 200
 """The same for logins and health checks from one address."""
 _ANSWER_SECONDS_MAX: Final = 30.0
 """How long a stream may go on after its login, to answer what was read before."""
+_HAS_ENDED: Final = "the login has ended: log in again"
 _FOR_STRANGERS: Final = frozenset({"/klamm.v1.Broker/Login", HEALTH_CHECK})
 
 
@@ -90,12 +91,20 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         return seconds
 
     def _call(self, behaviour: Callable[..., Awaitable[Any]], *, is_single: bool) -> Callable[..., Awaitable[Any]]:
+        """A call with one response. If it has a stream of requests, reading them raises LoginError once the login has
+        ended."""
+
         async def guarded(requests: Any, context: Context) -> Any:
-            await self._admit(context, is_stream=False)
-            request = await read_single(context) if is_single else requests
+            seconds = await self._admit(context, is_stream=not is_single)
+            if is_single:
+                requests = await read_single(context)
+            elif seconds is not None:
+                requests = _fail_at(asyncio.get_running_loop().time() + seconds, self._logins.watch(context), requests)
             try:
-                return await behaviour(request, context)
+                return await behaviour(requests, context)
             except LoginError:  # it has ended since
+                if not is_single:
+                    await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
                 await self._logins.admit(context, is_stream=False)
                 raise
 
@@ -117,7 +126,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
                 while (response := await _next_until(last_s, responses)) is not None:
                     yield response
             if now_s() >= ends_s or (seconds is not None and has_ended()):
-                await end_call(context, grpc.StatusCode.UNAVAILABLE, "the login has ended: log in again")
+                await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
 
         return guarded
 
@@ -135,14 +144,25 @@ async def _next_until(last_s: float | None, responses: AsyncIterator[Any]) -> An
 
 async def _until(ends_s: float, has_ended: Callable[[], bool], requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
     """The requests that arrive before the login ends: at this time, by the event loop's clock, or earlier."""
+    with suppress(LoginError):
+        async with aclosing(_fail_at(ends_s, has_ended, requests)) as arriving:
+            async for request in arriving:
+                yield request
+
+
+async def _fail_at(ends_s: float, has_ended: Callable[[], bool], requests: AsyncIterator[Any]) -> AsyncGenerator[Any]:
+    """As `_until`. :raises LoginError: the login has ended before the requests have"""
     now_s = asyncio.get_running_loop().time
     async with read(requests) as arriving:
         while now_s() < ends_s:
             try:
                 async with asyncio.timeout_at(ends_s):
                     request = await anext(arriving)
-            except (TimeoutError, StopAsyncIteration):
+            except TimeoutError:
                 break
+            except StopAsyncIteration:
+                return
             if has_ended():
                 break
             yield request
+    raise LoginError(_HAS_ENDED)

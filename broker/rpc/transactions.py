@@ -21,6 +21,7 @@ from ..access.transactions import ClientTransactions
 from ..groups.consumer.topic_regex import InvalidTopicRegexError, TopicRegex
 from ..membership.producer_ids import PRODUCER_EPOCH_MAX, ProducerIds
 from ..replication.partition_request import LATEST_TIMESTAMP
+from ..security.sasl.exchange import LoginError
 from ..transactions.marker_writer import EndedTransaction
 from ..transactions.metadata import ProducerIdAndEpoch
 from ..transactions.producer_session import ProducerSession
@@ -96,10 +97,15 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         session = ProducerSession(first.transactional_id, producer, heard_ms=0)
         transactions = self._parts.seen_by(context).transactions
         transactions.heard(session)
+        attending = asyncio.create_task(transactions.attend(session), name="producer-session")
         listening = asyncio.create_task(_listen(transactions, session, heartbeats), name="producer-session-reader")
         try:
-            error = await transactions.attend(session)
+            await asyncio.wait({attending, listening}, return_when=asyncio.FIRST_COMPLETED)
+            if not attending.done():
+                listening.result()  # raises if the login has ended
+            error = await attending
         finally:
+            attending.cancel()
             listening.cancel()
         return broker_pb2.ProducerSessionResponse(error_code=error, error_message=error.message)
 
@@ -186,8 +192,13 @@ async def _listen(
     session: ProducerSession,
     heartbeats: AsyncIterator[broker_pb2.ProducerHeartbeat],
 ) -> None:
-    async for _ in heartbeats:
-        transactions.heard(session)
+    """:raises LoginError: the client's login has ended"""
+    try:
+        async for _ in heartbeats:
+            transactions.heard(session)
+    except LoginError:
+        session.forget_heartbeats()
+        raise
 
 
 async def _producers_of(

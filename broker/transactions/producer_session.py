@@ -30,6 +30,10 @@ class ProducerSession:
     producer: ProducerIdAndEpoch  # when the stream began
     heard_ms: int  # the last heartbeat
 
+    def forget_heartbeats(self) -> None:
+        """For a stream that the broker ends by itself. That says nothing about the process, so it aborts nothing."""
+        self.heard_ms -= SILENCE_MS
+
 
 class Liveness:
     """What the coordinator knows of the process that uses a transactional id now."""

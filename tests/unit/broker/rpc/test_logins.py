@@ -30,6 +30,7 @@ from klamm.broker.security.principal_rules import parse_principal_rules
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.exchange import LoginError
 from klamm.broker.security.sasl.key_set import KeySet
+from klamm.broker.transactions.producer_session import Liveness, ProducerSession
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
 from klamm.client.network.scram import ScramLogin
@@ -40,7 +41,13 @@ from klamm.cluster.process.standard_services import add_standard_services
 from klamm.cluster.process.tls_keys import TlsConfig
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.proto import channels
-from klamm.proto.broker_pb2 import DescribeClusterRequest, LoginRequest, ProduceRequest
+from klamm.proto.broker_pb2 import (
+    DescribeClusterRequest,
+    InitProducerIdRequest,
+    LoginRequest,
+    ProduceRequest,
+    ProducerHeartbeat,
+)
 from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
 from klamm.proto.channels import broker_server, client_channel, open_port
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
@@ -442,6 +449,57 @@ def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
             assert (await refusal(call.read()))[0] is grpc.StatusCode.UNAVAILABLE
 
     run(tmp_path, SASL, test)
+
+
+@pytest.mark.parametrize("why", ["the user is removed", "its time is over"])
+def test_the_session_of_a_producer_ends_with_its_login_and_aborts_nothing(
+    why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise whoever once had the password could keep all calls of a user busy for ever."""
+    connected: list[ProducerSession] = []
+    aborts_at: list[int | None] = []
+    connect, disconnect = Liveness.connected, Liveness.disconnected
+
+    def note_connected(liveness: Liveness, session: ProducerSession) -> None:
+        connect(liveness, session)
+        connected.append(session)
+
+    def note_disconnected(liveness: Liveness, session: ProducerSession, now_ms: int) -> None:
+        disconnect(liveness, session, now_ms)
+        aborts_at.append(liveness.ends_ms(opened_ms=0, grace_ms=0))
+
+    async def test(served: Served) -> None:
+        async with client_channel(served.address) as channel:
+            stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
+            heartbeat = await heartbeat_of_a_new_producer(served, stub)
+            if why == "its time is over":
+                monkeypatch.setattr(logins, "LIFETIME_MS_MAX", 1_000)
+            call = stub.HoldProducerSession(metadata=await token_of(stub), timeout=20)
+            await call.write(heartbeat)
+            await soon(lambda: connected)
+            if why == "the user is removed":
+                served.set_password(None)
+                await call.write(heartbeat)
+            assert await refusal(call) == (grpc.StatusCode.UNAVAILABLE, "the login has ended: log in again")
+            assert aborts_at == [None]
+
+    monkeypatch.setattr(Liveness, "connected", note_connected)
+    monkeypatch.setattr(Liveness, "disconnected", note_disconnected)
+    run(tmp_path, SASL, test)
+
+
+async def heartbeat_of_a_new_producer(served: Served, stub: Any) -> ProducerHeartbeat:
+    request = InitProducerIdRequest(
+        transactional_id="a", transaction_timeout_ms=60_000, producer_id=-1, producer_epoch=-1
+    )
+    metadata = await token_of(stub)
+    async with asyncio.timeout(20):
+        while (producer := await stub.InitProducerId(request, metadata=metadata)).error_code:
+            await served.broker.transactions.coordinator.find("a")  # creates the coordinators' topic
+            await served.broker.replay()
+    return ProducerHeartbeat(
+        transactional_id="a", producer_id=producer.producer_id, producer_epoch=producer.producer_epoch
+    )
 
 
 @pytest.mark.parametrize("method", ["DescribeCluster", "Login"])
