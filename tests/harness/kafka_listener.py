@@ -51,7 +51,13 @@ class Serving:
 
 @asynccontextmanager
 async def serving(context: BrokerContext, config: KafkaConfig = LISTEN) -> AsyncIterator[Serving]:
-    """Listens on a free port, and stops the listener at the end."""
+    """Listens on a free port, and stops the listener at the end.
+
+    Clients have all the time for a login, unless the test says otherwise. With the usual limit, a test that waits for a
+    stranger's connection to be closed would pass whatever the broker does.
+    """
+    if config.login_seconds_max == LISTEN.login_seconds_max:
+        config = replace(config, login_seconds_max=3_600.0)
     listener = KafkaListener(config)
     ports = listener.bind()
     await listener.serve(context)

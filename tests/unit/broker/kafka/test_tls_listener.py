@@ -32,6 +32,12 @@ from klamm.proto.tls.ssl_contexts import client_context
 Test = Callable[[Serving], Awaitable[None]]
 
 
+@pytest.fixture(autouse=True)
+def no_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A connection that is closed because its handshake is late must not pass for one that was refused."""
+    monkeypatch.setattr(tls_acceptor, "HANDSHAKE_SECONDS_MAX", 3_600.0)
+
+
 @pytest.fixture(scope="module")
 def authority() -> CertificateAuthority:
     return CertificateAuthority.create("Test CA", time.time())

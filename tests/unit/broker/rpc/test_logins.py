@@ -268,7 +268,8 @@ def test_users_can_change_and_remove_their_own_password(mechanism: str, tmp_path
 
 async def refusal(call: Any) -> tuple[grpc.StatusCode, str]:
     with pytest.raises(grpc.aio.AioRpcError) as refused:
-        await call
+        async with asyncio.timeout(30):
+            await call
     return refused.value.code(), refused.value.details() or ""
 
 
