@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test compiled test-compiled test-versions test-containers test-console check proto proto-check proto-compare bench bench-compare soak fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test compiled test-compiled test-versions test-containers test-console check proto proto-check proto-compare bench bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -130,6 +130,9 @@ chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and 
 soak: dev  ## run a steady load for MINUTES=5 at RATE (default: half the capacity) with RESTARTS=3 broker restarts per minute, and check for leaks
 	$(BIN)/python tests/soak/run.py --minutes $(or $(MINUTES),5) --restarts $(or $(RESTARTS),3) \
 	  $(if $(RATE),--rate $(RATE))
+
+holes: dev  ## check that each test in docs/security.md fails if its hole is opened again; NAMES="..." selects some
+	PYTHONPATH=tests $(BIN)/python -m holes $(NAMES)
 
 fuzz: dev  ## send FRAMES=1000000 damaged requests to a broker, before and after the login; SEED=7 repeats a run, WHO="stranger user admin" selects attackers
 	PYTHONPATH=tests $(BIN)/python -m fuzz --frames $(or $(FRAMES),1000000) --seed $(or $(SEED),0) $(if $(WHO),--who $(WHO))

@@ -1,0 +1,190 @@
+"""For each test in docs/security.md, a small change to Klamm's code that opens the hole which the test is about."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Hole(NamedTuple):
+    """With `opened` in place of `closed` in this file of the package, the test must fail."""
+
+    test: str
+    file: str
+    closed: str
+    opened: str
+
+
+def without_check(test: str, file: str, condition: str) -> Hole:
+    """A hole in which an `if` never holds."""
+    return Hole(test, file, f"if {condition}:", "if False:")
+
+
+_SCRAM: Final = "broker/security/sasl/scram.py"
+_SASL_KEYS: Final = "broker/security/sasl/keys.py"
+_SASL_CONNECTION: Final = "broker/kafka/sasl_connection.py"
+_PRODUCE: Final = "broker/kafka/handlers/produce.py"
+_PARTITIONS: Final = "broker/access/partitions.py"
+_NODES: Final = "proto/node_identity.py"
+_NODE_CONFIG: Final = "cluster/process/node_config.py"
+_DESCRIBE_FOR_ALL: Final = (
+    "broker/security/authorizer.py",
+    "(client.is_local_operator and operation is Operation.DESCRIBE)",
+    "operation is Operation.DESCRIBE",
+)
+
+OF_APACHE_KAFKA: Final = (
+    without_check("test_nobody_logs_in_as_somebody_else", "broker/security/sasl/plain.py", 'wanted not in ("", user)'),
+    without_check(
+        "test_replicas_of_others_do_not_copy_from_here", "broker/kafka/handlers/fetch.py", "request.replica_id >= 0"
+    ),
+    without_check(
+        "test_no_flag_leads_around_the_right_to_a_transactional_id",
+        _PRODUCE,
+        "attributes & TRANSACTIONAL_FLAG and transaction is None",
+    ),
+    Hole(
+        "test_secrets_are_told_to_nobody", "broker/membership/config_description.py", "if key.is_sensitive", "if False"
+    ),
+    Hole(
+        "test_only_a_comparison_in_constant_time_decides",
+        _SCRAM,
+        "hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key)",
+        "hashlib.new(digest, client_key).digest() == credential.stored_key",
+    ),
+    Hole(
+        "test_memory_grows_with_what_came_not_with_what_was_claimed",
+        "broker/kafka/framing.py",
+        "bytearray(min(size, max(_GROWTH * len(part), _FIRST_BYTES)))",
+        "bytearray(size)",
+    ),
+    Hole(
+        "test_a_bomb_takes_no_more_memory_than_is_allowed",
+        "proto/record_compression.py",
+        "member.decompress(data, left + 1)",
+        "member.decompress(data)",
+    ),
+    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_KEYS, " or found[1] not in _KNOWN_MODULES", ""),
+    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_KEYS, r'r"https://[^\s/@]+(/\S*)?"', '".*"'),
+    Hole(
+        "test_without_one_of_its_acls_a_resource_still_has_the_others",
+        "cluster/image.py",
+        "self.access_rules.pop(rule, None)",
+        "self.access_rules = dict.fromkeys(set(list(self.access_rules)[:1]) - {rule})",
+    ),
+    Hole(
+        "test_a_placeholder_is_a_text_like_any_other",
+        _NODE_CONFIG,
+        "properties[name] = value",
+        'properties[name] = __import__("os").path.expandvars(value.replace("${env:", "${"))',
+    ),
+    without_check(
+        "test_a_last_message_must_belong_to_the_first_and_prove_the_password",
+        _SCRAM,
+        'not found["nonce"].endswith(nonce)',
+    ),
+)
+
+OF_KLAMM: Final = (
+    Hole(
+        "test_a_client_cannot_follow_a_leader",
+        _NODES,
+        '/Replicate": Rule(_BROKER, _broker_id)',
+        '/Replicate": Rule(_ANYBODY)',
+    ),
+    without_check(
+        "test_an_epoch_that_nobody_was_given_displaces_no_follower",
+        "broker/replication/streams/service.py",
+        "not await self._until_registered(broker_id, broker_epoch)",
+    ),
+    Hole(
+        "test_a_stranger_reaches_no_controller", "deploy/local.py", "TCP if over_tcp else local_network(folder)", "TCP"
+    ),
+    Hole(
+        "test_a_broker_speaks_in_its_own_name_only",
+        _NODES,
+        '/BrokerSession": Rule(_BROKER, _broker_id)',
+        '/BrokerSession": Rule(_BROKER)',
+    ),
+    Hole("test_controllers_vote_in_their_own_name_only", _NODES, "return sender_id", "return None"),
+    Hole(
+        "test_a_large_request_is_refused_until_the_login_is_done",
+        _SASL_CONNECTION,
+        "set_limit(sasl.config.request_bytes_max",
+        "set_limit(sasl.request_bytes_max",
+    ),
+    without_check(
+        "test_when_memory_for_strangers_is_short_those_go_who_hold_the_most",
+        "broker/kafka/strangers.py",
+        "self._held_bytes > self._bytes_max",
+    ),
+    Hole(
+        "test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound",
+        "broker/replication/streams/leader_session.py",
+        "ahead = len(self._ahead) + len(request.positions)",
+        "ahead = len(request.positions)",
+    ),
+    without_check(
+        "test_a_user_has_only_so_many_calls_at_a_time", "broker/rpc/login_guard.py", "self._calls[who] >= calls_max"
+    ),
+    Hole("test_no_message_quotes_a_secret", _NODE_CONFIG, "if key.is_sensitive or ", "if "),
+    without_check(
+        "test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives",
+        "broker/security/login_state.py",
+        "self._user not in (None, login.user)",
+    ),
+    Hole(
+        "test_a_produce_that_is_left_behind_needs_a_login",
+        _SASL_CONNECTION,
+        "case LoginStep.SERVE:",
+        "case LoginStep.SERVE | LoginStep.CLOSE | LoginStep.EXPIRED:",
+    ),
+    Hole("test_no_kafka_api_tells_whether_a_hidden_topic_exists", *_DESCRIBE_FOR_ALL),
+    Hole("test_no_grpc_call_tells_whether_a_hidden_topic_exists", *_DESCRIBE_FOR_ALL),
+    Hole(
+        "test_a_client_id_proves_nothing",
+        _PRODUCE,
+        " and context.allows(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)",
+        "",
+    ),
+    without_check(
+        "test_an_answer_belongs_to_the_client_and_the_command_that_got_it",
+        "controller/active_controller.py",
+        "command.principal",
+    ),
+    without_check(
+        "test_a_client_needs_the_right_that_the_command_asks_for",
+        "cluster/security/command_rights.py",
+        "not allowed(right)",
+    ),
+    Hole(
+        "test_for_others_than_its_principal_there_is_no_session_of_that_id",
+        "broker/kafka/handlers/shared/fetch_session.py",
+        " and session.owner == owner",
+        "",
+    ),
+    Hole(
+        "test_rule_29_a_fetch_session_asks_again_at_each_fetch",
+        _PARTITIONS,
+        "rules is not self._rules",
+        "not self._rules",
+    ),
+    Hole(
+        "test_files_and_folders_belong_to_the_user_of_the_node",
+        "cluster/process/file_system.py",
+        "_FILE_MODE: Final = 0o600",
+        "_FILE_MODE: Final = 0o644",
+    ),
+    Hole(
+        "test_the_lines_of_an_interval_are_bounded_and_the_rest_is_counted",
+        "cluster/process/bounded_log.py",
+        "if self._lines <= LINES_MAX:",
+        "if True:",
+    ),
+    without_check(
+        "test_no_folder_is_made_for_a_name_that_no_topic_can_have",
+        "broker/log/folder/manager.py",
+        "not is_partition_folder(str(topic_partition))",
+    ),
+)
+
+HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)
