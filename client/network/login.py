@@ -41,6 +41,11 @@ class ClientLogin:
         """For a call to which nobody can wait. Every client has made others before."""
         return self._metadata
 
+    @property
+    def renew_at_s(self) -> float:
+        """When a stream that is opened now must be replaced by another, by the event loop's clock."""
+        return self._renew_at
+
     async def log_in(self, stub: Any, refused: Metadata | None = None) -> Metadata:
         """The metadata for a call, after a login through this stub if one is needed.
 
@@ -105,6 +110,14 @@ class LoggedInStub:
         made = self._stream(method) if name in _STREAMS else self._call(method)
         setattr(self, name, made)
         return made
+
+    async def log_in(self, timeout_s: float) -> None:
+        """Logs in if that is due. Streams do not by themselves, because nobody waits for them to open.
+
+        :raises KafkaError: see `ClientLogin.log_in`
+        :raises grpc.RpcError: the broker cannot be reached
+        """
+        await self._log_in(_now() + timeout_s)
 
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:

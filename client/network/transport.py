@@ -7,6 +7,7 @@ once, and the caller decides where to go next.
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import re
 from collections.abc import Awaitable, Callable
@@ -80,6 +81,11 @@ class Channels:
         self._certificates = None if security is None else security.certificates()
         self._login = ClientLogin(security) if security is not None and security.logs_in else None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
+
+    @property
+    def renew_at_s(self) -> float:
+        """See `ClientLogin.renew_at_s`; never for a client without a login."""
+        return math.inf if self._login is None else self._login.renew_at_s
 
     def stub(self, address: BrokerAddress) -> Any:
         """Returns the Broker service at an address. Its ProduceStream accepts requests as bytes, see

@@ -2,14 +2,17 @@
 
 If the stream breaks, or a request has no response after `request_timeout_ms`, the whole stream is given up. The outcome
 of all requests on it is then unknown (rule 16). The next request opens a new stream.
+
+A broker ends a stream with the login that it was opened with, and does not read what is sent later. So some time
+before, the client logs in again, waits for the responses on the old stream, and goes on with a new one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from typing import Any, NamedTuple
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, NamedTuple
 
 import grpc
 import grpc.aio
@@ -25,6 +28,8 @@ from .produce_message import produce_message
 from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
+
+_LOGIN_SECONDS_MAX: Final = 30.0
 
 
 class SentBatch(NamedTuple):
@@ -63,15 +68,21 @@ class ProduceStream:
         on_writable: Callable[[], None],
     ) -> None:
         self.broker_id = broker_id
-        self.writing = False
+        self._writing = False
         self.address: BrokerAddress | None = None  # the address of the open call
         self.retry_at_ms = 0  # set by the owner after the stream broke
+        self.login_error: KafkaError | None = None  # why no stream can be opened
         self._channels = channels
         self._clock = clock
         self._on_answer = on_answer
         self._on_broken = on_broken
         self._on_writable = on_writable
         self._call: Any = None
+        self._renew_at_s = 0.0  # of the login with which the call was opened
+        self._login_began_ms: int | None = None
+        self._without_acks = False
+        self._answered_at_ms = 0
+        self._now_s = asyncio.get_running_loop().time
         self._reader: asyncio.Task[None] | None = None
         self._requests: dict[int, SentRequest] = {}
         self._next_request_id = 0
@@ -81,6 +92,28 @@ class ProduceStream:
     def oldest_sent_at_ms(self) -> int | None:
         """Returns when the oldest request without a response was sent, or None."""
         return next(iter(self._requests.values())).sent_at_ms if self._requests else None
+
+    @property
+    def waits_since_ms(self) -> int | None:
+        """Since when the broker owes a response, to a request or to a login; None if it owes none."""
+        oldest = self.oldest_sent_at_ms
+        return self._login_began_ms if oldest is None else oldest
+
+    def is_ready(self, address: BrokerAddress) -> bool:
+        """Whether `send` may be called. If not, `on_writable` or `on_broken` says when to ask again."""
+        if self._writing or self._login_began_ms is not None:
+            return False
+        if self._call is not None:
+            if self._now_s() < self._renew_at_s:
+                return True
+            if self._requests:
+                return False  # on a second stream, later records could overtake these
+            self._end_call()
+        if self._now_s() < self._channels.renew_at_s:
+            return True
+        self._login_began_ms = self._clock.monotonic_ms()
+        self._start(self._log_in(address))
+        return False
 
     def has_sent_by(self, now_ms: int) -> bool:
         """True if a request that was sent up to this time has no response."""
@@ -94,33 +127,28 @@ class ProduceStream:
         partitions: list[tuple[PartitionProduceRequest, bytearray]],
         batches: list[SentBatch],
     ) -> None:
-        """Starts to write a request with these partitions and their records. Call it only if `writing` is false. It
-        becomes true until the stream has accepted the request.
-        """
+        """Starts to write a request with these partitions and their records. Call it only if `is_ready` has said so."""
         if self._call is None:
             self._open(address)
+        self._without_acks = request.acks == 0
         self._next_request_id += 1
         request.request_id = self._next_request_id
         sent = {entry.batch.topic_partition: entry for entry in batches}
         self._requests[self._next_request_id] = SentRequest(self._clock.monotonic_ms(), sent)
-        self.writing = True
-        task = asyncio.get_running_loop().create_task(self._write(self._call, produce_message(request, partitions)))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._writing = True
+        self._start(self._write(self._call, produce_message(request, partitions)))
 
     def break_off(self, error: KafkaError) -> None:
         """Gives up the stream. The outcome of everything on it is unknown."""
-        call, self._call, self._reader = self._call, None, None
-        self.writing = False
-        self.address = None
-        if call is not None:
-            call.cancel()
+        self._end_call()
         requests, self._requests = self._requests, {}
         self._on_broken(self, [entry for sent in requests.values() for entry in sent.batches.values()], error)
 
     def check_timeout(self, now_ms: int, request_timeout_ms: int) -> None:
         """Gives up the stream if its oldest request has waited too long."""
         oldest = self.oldest_sent_at_ms
+        if oldest is not None and self._without_acks:
+            oldest = max(oldest, self._answered_at_ms)  # nothing would be sent again: a slow broker is better than none
         if oldest is not None and now_ms - oldest > request_timeout_ms:
             self.break_off(
                 RequestTimedOutError(f"broker {self.broker_id} did not respond within {request_timeout_ms} ms")
@@ -138,12 +166,38 @@ class ProduceStream:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
     def _open(self, address: BrokerAddress) -> None:
-        self.address = address
+        self.address, self.login_error = address, None
+        self._renew_at_s = self._channels.renew_at_s
         self._call = self._channels.stub(address).ProduceStream(wait_for_ready=False)
-        self._reader = asyncio.get_running_loop().create_task(self._read(self._call))
-        self._tasks.add(self._reader)
-        self._reader.add_done_callback(self._tasks.discard)
+        self._reader = self._start(self._read(self._call))
+
+    def _end_call(self) -> None:
+        call, self._call, self._reader = self._call, None, None
+        self._writing = False
+        self.address = None
+        if call is not None:
+            call.cancel()
+
+    async def _log_in(self, address: BrokerAddress) -> None:
+        failure: KafkaError | None = None
+        try:
+            await self._channels.stub(address).log_in(_LOGIN_SECONDS_MAX)
+        except grpc.RpcError as error:
+            failure = translate(error)
+        except KafkaError as error:
+            failure = error
+        self._login_began_ms, self.login_error = None, failure
+        if failure is None:
+            self._on_writable()
+        else:
+            self.break_off(failure)
 
     async def _write(self, call: Any, request: bytes) -> None:
         try:
@@ -152,7 +206,7 @@ class ProduceStream:
             self._ended(call, translate(error) if isinstance(error, grpc.RpcError) else None)
         else:
             if call is self._call:
-                self.writing = False
+                self._writing = False
                 self._on_writable()
 
     async def _read(self, call: Any) -> None:
@@ -173,6 +227,10 @@ class ProduceStream:
         sent = self._requests.pop(response.request_id, None)
         if sent is None:
             return
+        if self._without_acks:
+            self._answered_at_ms = self._clock.monotonic_ms()
+        if not self._requests and self._now_s() >= self._renew_at_s:
+            self._on_writable()
         for answer in response.partitions:
             entry = sent.batches.pop(TopicPartition(answer.topic, answer.partition), None)
             if entry is not None:

@@ -201,7 +201,10 @@ class Sender:
                     leaderless = True
                 elif stream.retry_at_ms > now_ms:
                     next_ms = stream.retry_at_ms if next_ms is None else min(next_ms, stream.retry_at_ms)
-                elif not stream.writing:
+                    if stream.login_error is not None:
+                        for queue, _ in queues:
+                            queue.last_error = str(stream.login_error)
+                elif stream.is_ready(address):
                     outgoing.append((stream, address, self._take(broker_id, queues)))
         self._looked_at_s = self._loop.time()
         for stream, address, taken in outgoing:
@@ -395,6 +398,8 @@ class Sender:
         if self.closed:
             return
         logger.info("produce_stream_broken broker=%d requests=%d error=%s", stream.broker_id, len(sent), error)
+        if sent and self._config.acks == 0:
+            logger.warning("records_may_be_lost acks=0 batches=%d error=%s", len(sent), error)
         wait_ms = self._backoff.next_ms()
         stream.retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
         with self._accumulator.lock, self._accumulator.busy:
@@ -455,7 +460,7 @@ class Sender:
         self._expire(now_ms)
         for stream in list(self._streams.values()):
             stream.check_timeout(now_ms, self._config.request_timeout_ms)
-            oldest = stream.oldest_sent_at_ms
+            oldest = stream.waits_since_ms
             stalled = oldest is not None and now_ms - oldest > STALLED_AFTER_MS
             self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         if self._accumulator.active:

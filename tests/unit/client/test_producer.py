@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -727,6 +728,29 @@ def test_acks_0_is_written_when_flush_or_close_returns() -> None:
         assert cluster.partition("orders").values() == numbers(2)
 
     run(body, acks=0)
+
+
+def test_acks_0_waits_for_a_broker_that_reads_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As under a quota. The records count as sent, so they would be lost without a word if the stream were given up."""
+
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        turns = [asyncio.Event() for _ in range(4)]
+        cluster.faults += [ProduceFault(held=turn) for turn in turns]
+        for number in range(len(turns)):
+            await producer.send_and_wait("orders", b"%d" % number, partition=0)
+        assert producer._core is not None
+        (stream,) = producer._core._sender._streams.values()
+        now_ms = stream._clock.monotonic_ms()
+        monkeypatch.setattr(stream, "_clock", SimpleNamespace(monotonic_ms=lambda: now_ms))
+        for turn in turns:
+            now_ms += 20_000
+            stream.check_timeout(now_ms, request_timeout_ms=30_000)
+            oldest = next(iter(stream._requests))
+            turn.set()
+            await until(lambda oldest=oldest: oldest not in stream._requests)  # type: ignore[misc]
+        assert cluster.partition("orders").values() == numbers(len(turns))
+
+    run(body, acks=0, linger_ms=0)
 
 
 def test_acks_0_follows_a_leader_that_moved() -> None:
