@@ -22,6 +22,8 @@ logger = logging.getLogger(__name__)
 
 HEARTBEAT_S: Final = 3.0
 """Brokers treat a connection without heartbeats for 10 s as one of a paused process."""
+_LASTED_S: Final = 1.0
+"""A call that has lasted so long was no failure. Each one ends with its login, at the latest."""
 _OLDER_BROKER_S: Final = 30.0
 """A broker without this call may be upgraded soon."""
 
@@ -50,10 +52,10 @@ class ProducerSession:
             await asyncio.gather(self._running, return_exceptions=True)
 
     async def _run(self) -> None:
-        backoff = Backoff(self._random)
+        backoff, now_s = Backoff(self._random), asyncio.get_running_loop().time
         while True:
             wait_ms = backoff.next_ms()
-            asked = self._heartbeat()
+            asked, began_s = self._heartbeat(), now_s()
             try:
                 response: ProducerSessionResponse = await self._coordinator.stay_connected(
                     "HoldProducerSession", self._heartbeat, HEARTBEAT_S
@@ -66,4 +68,6 @@ class ProducerSession:
                 wait_ms = _OLDER_BROKER_S * 1000
             except KafkaError as error:
                 logger.debug("producer_session_broken name=%s error=%s", self._coordinator.name, error)
+                if now_s() - began_s >= _LASTED_S:
+                    backoff.reset()
             await asyncio.sleep(wait_ms / 1000)

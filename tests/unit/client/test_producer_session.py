@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from random import Random
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_group_coordinator import GroupFault
+from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.client import AsyncProducer
+from klamm.client.network.backoff import INITIAL_MS
 from klamm.client.produce import producer_session
-from klamm.proto.errors import ErrorCode
+from klamm.proto.broker_pb2 import ProducerHeartbeat
+from klamm.proto.errors import ErrorCode, NetworkError
 
 SECONDS_MAX = 20.0
 
@@ -121,3 +127,23 @@ def test_a_broker_that_does_not_know_the_call_is_asked_once() -> None:
         assert cluster.transactions.calls["HoldProducerSession"] == 1
 
     run(body, GroupFault("HoldProducerSession", ErrorCode.UNSUPPORTED_VERSION, times=1_000))
+
+
+def test_a_call_that_has_lasted_is_repeated_at_once_however_many_came_before() -> None:
+    """Each ends with its login. If the process is killed between two of them, the coordinator does not notice."""
+    began_s: list[float] = []
+
+    async def stay_connected(*_: Any) -> None:
+        began_s.append(asyncio.get_running_loop().time())
+        await asyncio.sleep(60)
+        raise NetworkError("the login has ended")
+
+    async def main(_: VirtualLoop) -> None:
+        coordinator: Any = SimpleNamespace(stay_connected=stay_connected, name="payments")
+        session = producer_session.ProducerSession(coordinator, ProducerHeartbeat, Random(0))
+        session.begin()
+        await asyncio.sleep(100 * 60)
+        await session.close()
+
+    run_virtual(main)
+    assert began_s[-1] - began_s[-2] == pytest.approx(60 + INITIAL_MS / 1000, abs=INITIAL_MS / 1000)
