@@ -166,7 +166,7 @@ class BrokerServer:
             lambda command, timeout_ms: self._admin_commands().submit(command, timeout_ms),
             connections.logged_in,
         )
-        guards = [LoginGuard(self._logins)] if self._logins.asks else []
+        guards = [LoginGuard(self._logins, connections.expel)] if self._logins.asks else []
         self._grpc = broker_server(*guards, connections_max=grpc_connections_max())
         port = self._bind(certificates)
         self._bind_for_nodes(port)

@@ -52,11 +52,16 @@ class ConnectionWatch:
         self._log = BoundedLog(logger)
         self._sockets: dict[int, _Connection | None] = {}  # by inode, oldest first; None: it is not of this port
         self._welcome: set[str] = set()  # peers with a login since the last look
+        self._expelled: set[str] = set()  # peers, until the next look
         self.is_needed: Final = has_logins or limits.connections_per_ip_max is not None
 
     def logged_in(self, peer: str) -> None:
         """A call with a valid login has come from this peer, as gRPC names it. Its connection may stay."""
         self._welcome.add(peer)
+
+    def expel(self, peer: str) -> None:
+        """This peer holds on to a call after the end of its login. Its connection is closed at the next look."""
+        self._expelled.add(peer)
 
     async def run(self, host: str, port: int) -> None:
         """Watches the listener with this address until it is cancelled."""
@@ -82,7 +87,8 @@ class ConnectionWatch:
             self._welcome |= earlier
             raise
         welcome = {_normal(peer_address(peer)) for peer in earlier | self._welcome}
-        for inode, connection, reason in self._unwanted(welcome, now_s):
+        expelled, self._expelled = {_normal(peer_address(peer)) for peer in self._expelled}, set()
+        for inode, connection, reason in self._unwanted(welcome, expelled, now_s):
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
             _shut_down(connection.descriptor, inode)
 
@@ -100,7 +106,9 @@ class ConnectionWatch:
             await time_slice.pause()
         self._sockets = {inode: each for inode, each in self._sockets.items() if inode in open_now}
 
-    def _unwanted(self, welcome: set[Address], now_s: float) -> Iterator[tuple[int, _Connection, str]]:
+    def _unwanted(
+        self, welcome: set[Address], expelled: set[Address], now_s: float
+    ) -> Iterator[tuple[int, _Connection, str]]:
         """Of too many connections, the oldest stay. Of too many strangers, the newest: they may be logging in."""
         limits = self._limits
         connections = {inode: each for inode, each in self._sockets.items() if each is not None}
@@ -110,7 +118,9 @@ class ConnectionWatch:
         kept: Counter[str] = Counter()
         for inode, each in connections.items():
             host = each.peer[0]
-            if each.is_stranger and now_s - each.since_s >= limits.login_seconds_max:
+            if each.peer in expelled:
+                reason = "it keeps calls open although their login has ended"
+            elif each.is_stranger and now_s - each.since_s >= limits.login_seconds_max:
                 reason = f"it has not logged in within {limits.login_seconds_max:g} s"
             elif each.is_stranger and strangers[host] > limits.strangers_per_ip_max:
                 reason = f"max.connections.per.ip.before.login is {limits.strangers_per_ip_max}"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import math
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -28,17 +28,34 @@ CALLS_PER_STRANGER_MAX: Final = 200
 """The same for logins and health checks from one address."""
 _ANSWER_SECONDS_MAX: Final = 30.0
 """How long a stream may go on after its login, to answer what was read before."""
+OVERDUE_SECONDS: Final = _ANSWER_SECONDS_MAX + 10
+"""So long after its login, a call can only be open because its client sends no request, or takes no response."""
+_LOOK_SECONDS: Final = 5.0
 _HAS_ENDED: Final = "the login has ended: log in again"
 _FOR_STRANGERS: Final = frozenset({"/klamm.v1.Broker/Login", HEALTH_CHECK})
+
+
+@dataclass(slots=True, eq=False)
+class _Admitted:
+    """A call with a login that can end. Times are those of the event loop."""
+
+    context: Context
+    ends_s: float
+    has_ended: Callable[[], bool]  # before its time
+    is_at_work: bool = False  # the broker has the request, and no response yet
 
 
 class LoginGuard(grpc.aio.ServerInterceptor):
     """Lets nobody call a method without a login, except for `Login` itself and single health checks."""
 
-    def __init__(self, logins: GrpcLogins) -> None:
+    def __init__(self, logins: GrpcLogins, expel: Callable[[str], None] = lambda _: None) -> None:
+        """`expel` closes the connection of a peer: gRPC has no other way to end a call whose response is not taken."""
         self._logins = logins
+        self._expel = expel
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
         self._calls: Counter[str] = Counter()  # under way, by principal or address
+        self._admitted: set[_Admitted] = set()
+        self._next_look: asyncio.TimerHandle | None = None
 
     async def intercept_service(
         self,
@@ -84,22 +101,47 @@ class LoginGuard(grpc.aio.ServerInterceptor):
     async def _admit_stranger(self, context: Context) -> None:
         await self._count(client_host(context), CALLS_PER_STRANGER_MAX, context)
 
-    async def _admit(self, context: Context, *, is_stream: bool) -> float | None:
-        """Returns the seconds for which the login is still valid, or ends the call."""
+    async def _admit(self, context: Context, *, is_stream: bool) -> _Admitted | None:
+        """Ends the call, or counts it. None: its login has no end."""
         principal, seconds = await self._logins.admit(context, is_stream=is_stream)
         await self._count(principal, CALLS_PER_USER_MAX, context)
-        return seconds
+        if seconds is None:
+            return None
+        loop = asyncio.get_running_loop()
+        call = _Admitted(context, loop.time() + seconds, self._logins.watch(context))
+        self._admitted.add(call)
+        context.add_done_callback(lambda _: self._admitted.discard(call))  # type: ignore[arg-type]
+        if self._next_look is None:
+            self._next_look = loop.call_later(_LOOK_SECONDS, self._look)
+        return call
+
+    def _look(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._next_look = loop.call_later(_LOOK_SECONDS, self._look) if self._admitted else None
+        self._look_for_overdue(loop.time())
+
+    def _look_for_overdue(self, now_s: float) -> None:
+        """Without this, whoever once had a password could keep all calls of its user busy for ever."""
+        for call in self._admitted:
+            if call.is_at_work:
+                call.ends_s = max(call.ends_s, now_s)
+            elif call.ends_s + OVERDUE_SECONDS <= now_s:
+                self._expel(call.context.peer())
+            elif call.ends_s > now_s and call.has_ended():
+                call.ends_s = now_s
 
     def _call(self, behaviour: Callable[..., Awaitable[Any]], *, is_single: bool) -> Callable[..., Awaitable[Any]]:
         """A call with one response. If it has a stream of requests, reading them raises LoginError once the login has
         ended."""
 
         async def guarded(requests: Any, context: Context) -> Any:
-            seconds = await self._admit(context, is_stream=not is_single)
+            call = await self._admit(context, is_stream=not is_single)
             if is_single:
                 requests = await read_single(context)
-            elif seconds is not None:
-                requests = _fail_at(asyncio.get_running_loop().time() + seconds, self._logins.watch(context), requests)
+            elif call is not None:
+                requests = _fail_at(call.ends_s, call.has_ended, requests)
+            if call is not None:
+                call.is_at_work = is_single
             try:
                 return await behaviour(requests, context)
             except LoginError:  # it has ended since
@@ -107,6 +149,9 @@ class LoginGuard(grpc.aio.ServerInterceptor):
                     await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
                 await self._logins.admit(context, is_stream=False)
                 raise
+            finally:
+                if call is not None:
+                    call.is_at_work = False
 
         return guarded
 
@@ -114,18 +159,17 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         """A stream ends with the login, and the client opens it again. What was read before is still answered."""
 
         async def guarded(requests: Any, context: Context) -> AsyncIterator[Any]:
-            seconds, now_s = await self._admit(context, is_stream=True), asyncio.get_running_loop().time
-            ends_s, has_ended = math.inf if seconds is None else now_s() + seconds, self._logins.watch(context)
+            call = await self._admit(context, is_stream=True)
             if is_single:
                 requests = await read_single(context)
-            elif seconds is not None:
-                requests = _until(ends_s, has_ended, requests)
-            last_s = None if seconds is None else ends_s + (0 if is_single else _ANSWER_SECONDS_MAX)
+            elif call is not None:
+                requests = _until(call.ends_s, call.has_ended, requests)
+            last_s = None if call is None else call.ends_s + (0 if is_single else _ANSWER_SECONDS_MAX)
             async with aclosing(behaviour(requests, context)) as responses:
                 # No time-out around `yield`, where gRPC sends: if that is cancelled, the client never hears of it.
                 while (response := await _next_until(last_s, responses)) is not None:
                     yield response
-            if now_s() >= ends_s or (seconds is not None and has_ended()):
+            if call is not None and (asyncio.get_running_loop().time() >= call.ends_s or call.has_ended()):
                 await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
 
         return guarded

@@ -129,3 +129,16 @@ def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> Non
             await watched.connect()  # the port itself is still open
 
     run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), has_logins=False), test)
+
+
+def test_who_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
+    async def test(watched: Watched) -> None:
+        connections = [await watched.connect() for _ in range(2)]
+        peers = [f"ipv4:127.0.0.1:{each.getsockname()[1]}" for each in connections]
+        for peer in peers:
+            watched.watch.logged_in(peer)
+        watched.watch.expel(peers[0])
+        await watched.look()
+        await watched.only_closed(connections[:1], connections[1:])
+
+    run(ConnectionWatch(GrpcLimits(), has_logins=True), test)

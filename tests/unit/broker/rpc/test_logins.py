@@ -21,6 +21,7 @@ from harness.identity_provider import IdentityProvider, unreachable
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.listeners import ListenerSecurity
+from klamm.broker.replication.partition_request import LATEST_TIMESTAMP
 from klamm.broker.rpc import login_guard, logins
 from klamm.broker.rpc.login_guard import LoginGuard
 from klamm.broker.rpc.logins import GrpcLogins
@@ -33,9 +34,10 @@ from klamm.broker.security.sasl.key_set import KeySet
 from klamm.broker.transactions.producer_session import Liveness, ProducerSession
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
+from klamm.client.network import login as client_login
 from klamm.client.network.scram import ScramLogin
 from klamm.client.network.transport import translate
-from klamm.client.producer import Producer
+from klamm.client.producer import AsyncProducer, Producer
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.standard_services import add_standard_services
 from klamm.cluster.process.tls_keys import TlsConfig
@@ -52,6 +54,7 @@ from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
 from klamm.proto.channels import broker_server, client_channel, open_port
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
 from klamm.proto.errors import ErrorCode, NetworkError, RequestTimedOutError, SaslAuthenticationFailedError
+from klamm.proto.identifiers import TopicPartition
 from klamm.proto.login_metadata import LoginMessage
 from klamm.proto.tls.authority import CertificateAuthority
 from klamm.proto.tls.certificates import TlsFiles
@@ -65,7 +68,8 @@ GUESS = LoginMessage("PLAIN", b"\0ann\0guessed")
 class Served:
     """The gRPC service of one broker, and whose calls have arrived."""
 
-    def __init__(self, broker: OneBroker, port: int, seen: list[str], guard: LoginGuard) -> None:
+    def __init__(self, broker: OneBroker, port: int, seen: list[str], guard: LoginGuard, expelled: list[str]) -> None:
+        self.expelled = expelled
         self.guard = guard
         self.broker = broker
         self.address = f"localhost:{port}"
@@ -99,7 +103,8 @@ async def serving(folder: Path, security: ListenerSecurity, password: str | None
             context.quotas,
             login,
         )
-        guard = LoginGuard(login)
+        expelled: list[str] = []
+        guard = LoginGuard(login, expelled.append)
         server = broker_server(guard)
         add_BrokerServicer_to_server(service, server)
         tls = security.tls
@@ -109,7 +114,7 @@ async def serving(folder: Path, security: ListenerSecurity, password: str | None
         broker.cluster.register(1, port=port)
         broker.cluster.unfence(1)
         await server.start()
-        served = Served(broker, port, seen, guard)
+        served = Served(broker, port, seen, guard, expelled)
         if password is not None:
             served.set_password(password)
         await broker.create_topic("t")
@@ -376,7 +381,7 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
     async def describe(*_: Any) -> None:
         raise LoginError("the login has expired")
 
-    logins: Any = SimpleNamespace(admit=admit)
+    logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
     call: Any = SimpleNamespace(read=read, add_done_callback=lambda _: None)
     with pytest.raises(ToldToLogIn):
         asyncio.run(cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call)))
@@ -431,6 +436,88 @@ def test_a_stream_ends_with_its_login_and_producers_do_not_notice(
     monkeypatch.setattr(LoginTokens, "issue", counted)
     monkeypatch.setattr(logins, "LIFETIME_MS_MAX", 1_000)
     run(tmp_path, SASL, test)
+
+
+@pytest.mark.parametrize(("acks", "is_rare"), [(0, False), (1, False), (0, True)])
+def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
+    acks: int, is_rare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It logs in again before, and moves to a new stream. A rare one sends only after its login has ended."""
+    ends_ms: list[int] = []
+    issue = LoginTokens.issue
+
+    def noted(tokens: LoginTokens, user: str, expires_ms: int, **options: Any) -> str:
+        ends_ms.append(expires_ms)
+        return issue(tokens, user, expires_ms, **options)
+
+    async def test(served: Served) -> None:
+        settings = {"bootstrap_servers": served.address, **login_of("PLAIN")}
+        sent = 0
+        async with AsyncProducer(acks=acks, retries=0, linger_ms=0, **settings) as producer:
+            await producer.partitions_for("t")
+            if is_rare:
+                await soon(lambda: served.broker.context.clock.wall_ms() > ends_ms[-1])
+            while not sent or len(ends_ms) < (2 if is_rare else 3):
+                await producer.send_and_wait("t", b"%d" % sent)
+                await producer.flush()
+                sent += 1
+        end = await served.broker.replica_manager.list_offset(TopicPartition("t", 0), LATEST_TIMESTAMP, None)
+        assert end.offset == sent
+
+    monkeypatch.setattr(LoginTokens, "issue", noted)
+    monkeypatch.setattr(logins, "LIFETIME_MS_MAX", 3_000)
+    monkeypatch.setattr(client_login, "_RENEWED_AFTER", 0.1)  # leaves time to spare on a busy machine
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.parametrize("held_by", ["a request that never comes", "a stream that is silent"])
+def test_the_connection_of_a_call_that_outlives_its_password_is_closed(held_by: str, tmp_path: Path) -> None:
+    """Otherwise whoever once had the password could keep all calls of the user busy."""
+
+    async def test(served: Served) -> None:
+        async with client_channel(served.address) as channel:
+            stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
+            single = channel.stream_unary("/klamm.v1.Broker/DescribeCluster")
+            call = (single if "request" in held_by else stub.ProduceStream)(metadata=await token_of(stub))
+            await soon(lambda: f"User:{USER}" in served.guard._calls)
+            late_s = asyncio.get_running_loop().time() + 2 * login_guard.OVERDUE_SECONDS
+            served.guard._look_for_overdue(late_s)
+            served.set_password("another")
+            served.guard._look_for_overdue(late_s)
+            assert not served.expelled, "the client has some time to end the call itself"
+            served.guard._look_for_overdue(late_s + login_guard.OVERDUE_SECONDS)
+            assert len(served.expelled) == 1 and served.expelled[0].startswith("ipv4:127.0.0.1:")
+            call.cancel()
+
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.parametrize("is_served", [False, True], ids=["its response is not taken", "it is still being served"])
+def test_a_call_is_overdue_after_its_login_unless_the_broker_is_at_work_on_it(is_served: bool) -> None:
+    """A member may wait minutes for the others of its group."""
+
+    async def admit(*_: Any, **__: Any) -> tuple[str, float]:
+        return USER, 60.0
+
+    async def read() -> DescribeClusterRequest:
+        return DescribeClusterRequest()
+
+    async def serve(*_: Any) -> None:
+        await asyncio.sleep(1_000 if is_served else 0)
+
+    async def main(_: VirtualLoop) -> None:
+        expelled: list[str] = []
+        call: Any = Stranger("10.0.0.1")
+        call.read = read
+        guard = LoginGuard(cast(Any, SimpleNamespace(admit=admit, watch=lambda _: lambda: False)), expelled.append)
+        serving = asyncio.ensure_future(guard._call(serve, is_single=True)(None, call))
+        await asyncio.sleep(60 + login_guard.OVERDUE_SECONDS - 1)
+        assert not expelled
+        await asyncio.sleep(60)
+        assert set(expelled) == (set() if is_served else {call.peer()})
+        await serving
+
+    run_virtual(main)
 
 
 def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
