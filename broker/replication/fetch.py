@@ -133,13 +133,14 @@ class Reader:
         left_bytes = fetch.max_bytes
         nothing_yet = True
         outcomes = []
-        for request in fetch.partitions:
+        partitions, first = fetch.partitions, fetch.first
+        for request in (*partitions[first:], *partitions[:first]) if first else partitions:
             outcome = self._read_one(fetch, request, left_bytes, nothing_yet)
             outcomes.append(outcome)
             if outcome.records:
                 nothing_yet = False
                 left_bytes -= len(outcome.records)
-        return outcomes
+        return outcomes[-first:] + outcomes[:-first] if first else outcomes
 
     def _read_one(self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool) -> FetchOutcome:
         found = self._readable(fetch, request)

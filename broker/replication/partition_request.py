@@ -85,6 +85,7 @@ class Fetch:
     from_any_replica: bool = False  # followers may answer too, with records that they know to be committed (KIP-392)
     rack: str = ""  # set: name a replica in this rack that should be read instead
     listener: str = KAFKA_LISTENER  # the replica's broker must have one with this name
+    first: int = 0  # the index of the partition with which reading begins
     # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
     confirmed: set[tuple[str, int, LeaderEpoch]] = field(default_factory=set)
 

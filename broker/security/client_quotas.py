@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
+from random import Random
 from typing import Any, Final
 
 from ...cluster.clock import Clock
@@ -59,6 +60,7 @@ class ClientQuotas:
     def __init__(self, image: Callable[[], MetadataImage], clock: Clock) -> None:
         self._image = image
         self._clock = clock
+        self._random = Random(0)  # need not be secret, and a simulation must be repeatable
         self._quotas: Quotas | None = None  # those that `_limits` are from
         self._limits: dict[tuple[str, str, str], _Limit | None] = {}
         self._usages: dict[tuple[str, QuotaEntity], _Usage] = {}
@@ -149,6 +151,14 @@ class ClientQuotas:
             return None
         windows = 1 if self._owed_ms(CONSUMER_BYTE_RATE, user, client_id) else WINDOWS - 1
         return int(limit[1] * windows * WINDOW_MS / 1000)
+
+    def first_partition(self, user: str, client_id: str, count: int) -> int:
+        """With which of its partitions a fetch begins: with the first one, or with any while others wait.
+
+        One partition can use up a turn. Clients name another one first in each request, but some requests only wait for
+        the turn. With any fixed order, the same partitions could come first in those again and again.
+        """
+        return self._random.randrange(count) if count and self._owed_ms(CONSUMER_BYTE_RATE, user, client_id) else 0
 
     def pause_for_connection(self, host: str) -> int:
         """Counts a new connection from an address. Returns for how long to keep it waiting before it is closed

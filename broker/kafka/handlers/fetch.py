@@ -115,7 +115,9 @@ def _fetch_of(
         )
     config = broker.config
     max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, broker.unsent_answers.bytes_for_one))
+    first = 0
     if broker.quotas.are_set:
+        first = broker.quotas.first_partition(context.client.user, context.client_id, len(partitions))
         allowed = broker.quotas.fetch_bytes_max(context.client.user, context.client_id)
         max_bytes = max_bytes if allowed is None else min(max_bytes, allowed)
     fetch = Fetch(
@@ -128,6 +130,7 @@ def _fetch_of(
         from_any_replica=context.api_version >= ANY_REPLICA,
         rack=request.rack_id if config.rack_aware_fetch else "",
         listener=context.listener,
+        first=first,
     )
     return fetch, refused or _NOTHING_REFUSED
 

@@ -174,3 +174,23 @@ def test_the_throttle_time_is_put_into_every_response_that_has_one(name: str) ->
         assert decode_response(name, version, header + stamped) == replace(
             response, throttle_time=timedelta(milliseconds=1234)
         )
+
+
+def test_while_clients_take_turns_every_partition_gets_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A turn is used up by one partition. librdkafka names another one first in each request, but every second request
+    only waits for the turn. So it never names half of them first when it counts."""
+
+    async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
+        await broker.create_topic("two", [1], [1])
+        for partition in (0, 1):
+            await fill(broker, "two", partition, b"1")
+        await limit(broker, EVERYBODY, consumer_byte_rate=1e12)
+        monkeypatch.setattr(ClientQuotas, "take_fetch_turn", lambda *_: True)
+        monkeypatch.setattr(ClientQuotas, "fetch_bytes_max", lambda *_: 1)
+        for owed_ms, expected in ((0, {(True, False)}), (1, {(True, False), (False, True)})):
+            monkeypatch.setattr(ClientQuotas, "_owed_ms", lambda *_, owed_ms=owed_ms: owed_ms)
+            answers = [partitions_of(await fetch(broker, client, {"two": {0: {}, 1: {}}})) for _ in range(20)]
+            assert {tuple(each.partition_index for each in answer) for answer in answers} == {(0, 1)}
+            assert {tuple(bool(each.records) for each in answer) for answer in answers} == expected
+
+    run(tmp_path, test)
