@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
@@ -114,7 +115,9 @@ def print_logins(layout: ClusterLayout, folder_option: str) -> None:
     folder = shown_path(settings_path(layout.folder, "klamm", ADMIN).parent)
     print(f"Those for {ADMIN}, who may do everything, are in {folder}.")
     if folder_option:
-        print(f"The klamm command reads the file that the variable {FILE_VARIABLE} names.")
+        print(f"The user {APP} may do nothing yet. To give it rights with `klamm acls`, log in as {ADMIN}:")
+        print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
+        print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
         return
     print(f"The klamm command logs in as {ADMIN} by itself. The user {APP} may do nothing yet.")
     print("For example, let it write to a topic:")

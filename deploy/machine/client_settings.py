@@ -109,7 +109,7 @@ _SETTINGS: Final[Mapping[str, Callable[[ClusterLayout, Login | None], dict[str, 
 FILES: Final[Mapping[str, str]] = {
     "confluent-kafka": "confluent-kafka, kcat",
     "java": "Java",
-    "kafka-python": "kafka-python, aiokafka",
+    "kafka-python": "kafka-python",
     "klamm": "Klamm",
 }
 """The clients that have a file of settings, and what to call them."""
