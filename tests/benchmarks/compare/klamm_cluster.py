@@ -4,9 +4,9 @@ An earlier build of Klamm cannot be imported beside this one. Its cluster runs i
 that build's environment executes this file (see builds/cluster.py). So this module may import only the standard library
 and `LocalCluster`, which every build has at the same place.
 
-    python klamm_cluster.py BROKERS [KEY=VALUE ...]
+    python klamm_cluster.py BROKERS [--scraped] [KEY=VALUE ...]
 
-The settings are for all brokers.
+The settings are for all brokers. With `--scraped`, the metrics of every node are read each second, as by Prometheus.
 
 Each line on stdin is a JSON list: the name of an attribute of `Klamm`, then the arguments if it is a method. The answer
 is a line on stdout: {"result": ...} or {"error": "..."}. The cluster is closed when stdin ends.
@@ -16,7 +16,11 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Mapping
+import threading
+import time
+import urllib.request
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from klamm.deploy.local import LocalCluster
@@ -25,6 +29,7 @@ STOP_SECONDS_MAX: Final = 420.0
 """A broker gives its controlled shutdown five minutes, and may need them if the quorum stops at the same time."""
 OFFSETS_TOPIC: Final = {"offsets.topic.num.partitions": "50", "offsets.topic.replication.factor": "1"}
 """As in Apache Kafka's config/server.properties. A LocalCluster would have 5 partitions with 3 replicas each."""
+SCRAPED: Final = "--scraped"
 
 
 class Klamm:
@@ -93,6 +98,23 @@ class Klamm:
         self.local.close()
 
 
+class Scraper(threading.Thread):
+    """Reads metrics each second, until the process ends."""
+
+    def __init__(self, urls: Sequence[str]) -> None:
+        super().__init__(daemon=True)
+        self._urls = urls
+        self.scrapes = 0
+
+    def run(self) -> None:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        while True:
+            for url in self._urls:
+                with suppress(OSError), direct.open(url, timeout=10) as response:  # a node may be down
+                    self.scrapes += bool(response.read())
+            time.sleep(1)
+
+
 def answer(cluster: Klamm, requests: Iterable[str]) -> None:
     """Answers each request until there are no more."""
     for request in requests:
@@ -108,10 +130,15 @@ def answer(cluster: Klamm, requests: Iterable[str]) -> None:
 def main() -> None:
     """Runs a cluster for the process at the other end of the pipes."""
     brokers, *settings = sys.argv[1:]
-    cluster = Klamm(int(brokers), dict(setting.split("=", 1) for setting in settings))
+    cluster = Klamm(int(brokers), dict(setting.split("=", 1) for setting in settings if setting != SCRAPED))
+    scraper = Scraper(cluster.local.metrics_urls) if SCRAPED in settings else None
     try:
         _ = cluster.local.observer  # imports grpc now, instead of taking processor time while the nodes start
+        if scraper is not None:
+            scraper.start()
         answer(cluster, sys.stdin)
+        if scraper is not None:
+            print(f"metrics were read {scraper.scrapes} times", file=sys.stderr)
     finally:
         cluster.close()
 

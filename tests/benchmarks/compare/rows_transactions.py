@@ -65,9 +65,10 @@ def commit_to_visible(work: Work) -> Iterator[Sample]:
 
 
 def timed_transactions(work: Work) -> Iterator[Sample]:
-    """As row 13, with confluent-kafka alone, which sends records of 100 B as fast as it can for 10 s and commits every
-    100 ms."""
-    topic, seconds = work.topic(PARTITIONS, 3), max(2, round(10 * work.scale))
-    rate, sent = loads.run(CLIENT, "timed", work.servers, topic, PARTITIONS, seconds, 100)
-    _check_committed(work, topic, sent)
-    yield Sample("100 B", rate)
+    """As row 13, with confluent-kafka alone, which sends records as fast as it can for 10 s and commits every 100 ms:
+    first records of 100 B, then of 1 KB. With the small ones, most of the processor time is the client's."""
+    for size, name in ((100, "100 B"), (1000, "1 KB")):
+        topic, seconds = work.topic(PARTITIONS, 3), max(2, round(10 * work.scale))
+        rate, sent = loads.run(CLIENT, "timed", work.servers, topic, PARTITIONS, seconds, 100, size)
+        _check_committed(work, topic, sent)
+        yield Sample(name, rate)

@@ -1,14 +1,14 @@
 """A transactional producer in a process of its own, with confluent-kafka, for the comparison's rows on transactions.
 
 python transactions_client.py count SERVERS TOPIC PARTITIONS TRANSACTIONS RECORDS
-python transactions_client.py timed SERVERS TOPIC PARTITIONS SECONDS DURATION_MS
+python transactions_client.py timed SERVERS TOPIC PARTITIONS SECONDS DURATION_MS RECORD_BYTES
 python transactions_client.py visible SERVERS TOPIC PARTITIONS TRANSACTIONS
 python transactions_client.py read SERVERS TOPIC PARTITIONS
 
-Records have 100 B and go to all partitions in turn. `count` commits that many transactions of that many records, one
-after another, and prints how many it committed per second. `timed` sends as fast as it can, commits each DURATION_MS,
-and prints how many records it committed per second. Both then print how many records they committed in all; `read`
-prints how many a consumer with read_committed gets.
+Records go to all partitions in turn, and have 100 B unless told. `count` commits that many transactions of that many
+records, one after another, and prints how many it committed per second. `timed` sends as fast as it can, commits each
+DURATION_MS, and prints how many records it committed per second. Both then print how many records they committed in
+all; `read` prints how many a consumer with read_committed gets.
 
 `visible` sends one record in each transaction, and a consumer with read_committed waits for it: median and 99th
 percentile in ms, from the call that commits until the consumer has the record.
@@ -81,21 +81,22 @@ def _transaction(producer: TransactionalProducer, records: int) -> None:
     producer.commit()
 
 
-def timed(producer: TransactionalProducer, seconds: int, duration_ms: int) -> float:
+def timed(producer: TransactionalProducer, seconds: int, duration_ms: int, record_bytes: int) -> float:
     """Records per second, after a first second that does not count."""
-    _send_timed(producer, 1, duration_ms)
+    value = b"x" * record_bytes
+    _send_timed(producer, 1, duration_ms, value)
     before, began = producer.sent, time.monotonic()
-    _send_timed(producer, seconds, duration_ms)
+    _send_timed(producer, seconds, duration_ms, value)
     return (producer.sent - before) / (time.monotonic() - began)
 
 
-def _send_timed(producer: TransactionalProducer, seconds: int, duration_ms: int) -> None:
+def _send_timed(producer: TransactionalProducer, seconds: int, duration_ms: int, value: bytes) -> None:
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         commit_at = time.monotonic() + duration_ms / 1000
         producer.begin()
         while time.monotonic() < commit_at:
-            producer.send(1000)
+            producer.send(1000, value)
         producer.commit()
 
 

@@ -27,6 +27,7 @@ from benchmarks.compare.builds.ratios import BEFORE, NOW, cells, columns
 from benchmarks.compare.builds.rows import rows_for_builds
 from benchmarks.compare.driver import Driver
 from benchmarks.compare.environment import klamm_commit
+from benchmarks.compare.klamm_cluster import SCRAPED
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, MakeCluster
@@ -50,7 +51,8 @@ def main() -> int:
     try:
         before = earlier_build(BEFORE, arguments.before, REPOSITORY)
         package = REPOSITORY / "build" / "compiled" if arguments.compiled else None
-        now = Build(NOW, klamm_commit(), Path(sys.executable), tuple(arguments.settings.split()), package)
+        settings = (*arguments.settings.split(), *([SCRAPED] if arguments.scraped else []))
+        now = Build(NOW, klamm_commit(), Path(sys.executable), settings, package)
         for build in (before, now):
             _start_once(build)
     except BuildError as error:
@@ -114,6 +116,7 @@ def _arguments() -> argparse.Namespace:
         "--settings", default="", help="KEY=VALUE ..., in quotes: settings for the brokers of this build alone"
     )
     parser.add_argument("--compiled", action="store_true", help="run this build as `make compiled` has compiled it")
+    parser.add_argument(SCRAPED, action="store_true", help="read the metrics of this build each second")
     parser.add_argument("--kafka", action="store_true", help="run Apache Kafka as well")
     return parser.parse_args()
 

@@ -29,7 +29,7 @@ class Build:
     commit: str
     python: Path
     settings: tuple[str, ...] = ()
-    """KEY=VALUE, for its brokers."""
+    """KEY=VALUE, for its brokers; or `klamm_cluster.SCRAPED`."""
     package: Path | None = None
     """The folder that `make compiled` has filled; None: its modules are interpreted."""
 
