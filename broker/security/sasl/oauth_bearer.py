@@ -18,6 +18,8 @@ from .exchange import Answer, Login, LoginError, LoginPostponedError
 from .key_set import KeySet
 from .web_token import LENGTH_MAX, ClaimRules, check_claims, read_token
 
+LIFETIME_MS_MIN: Final = 2_000
+"""Clocks differ, so a token is taken for a while after its end. A client must be able to use such a login, too."""
 _FIRST: Final = re.compile(
     r"n,(?:a=(?P<as>[^,\x00\x01]+))?,\x01auth=[Bb]earer +(?P<token>[A-Za-z0-9._~+/=-]+)\x01"
     r"(?:[A-Za-z]+=[^\x00\x01]*\x01)*\x01"
@@ -58,4 +60,4 @@ class OAuthBearerExchange:
         user, expires_s = check_claims(token.claims, self._rules, now_s)
         if found["as"] not in (None, user):
             raise LoginError(f"user {user!r} wants to be taken for somebody else")
-        return Login(user, max(1, int((expires_s - now_s) * 1000)))
+        return Login(user, max(LIFETIME_MS_MIN, int((expires_s - now_s) * 1000)))

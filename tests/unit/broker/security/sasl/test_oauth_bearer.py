@@ -6,6 +6,7 @@ import asyncio
 import hmac
 import json
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -180,3 +181,9 @@ def test_a_stranger_who_disconnects_does_not_keep_new_keys_from_others() -> None
 @pytest.mark.parametrize("answer", [b"", b"[]", b'{"keys": 5}', b'{"keys": [5, {}]}', b"[" * 100_000])
 def test_a_strange_answer_of_the_server_accepts_nobody(answer: bytes) -> None:
     refused("not signed by a key|cannot be read", PROVIDER.token(), keys=KeySet("https://x", 3600, lambda _: answer))
+
+
+def test_a_token_that_is_only_taken_because_clocks_differ_gives_a_login_that_can_be_used() -> None:
+    provider = IdentityProvider("ES256")
+    login = asyncio.run(log_in(provider.token(exp=int(time.time()) - 1), keys_of(provider)))
+    assert login is not None and login.lifetime_ms == 2_000
