@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -163,12 +163,15 @@ class LoginGuard(grpc.aio.ServerInterceptor):
             if is_single:
                 requests = await read_single(context)
             elif call is not None:
-                requests = _until(call.ends_s, call.has_ended, requests)
+                requests = _fail_at(call.ends_s, call.has_ended, requests)
             last_s = None if call is None else call.ends_s + (0 if is_single else _ANSWER_SECONDS_MAX)
-            async with aclosing(behaviour(requests, context)) as responses:
-                # No time-out around `yield`, where gRPC sends: if that is cancelled, the client never hears of it.
-                while (response := await _next_until(last_s, responses)) is not None:
-                    yield response
+            try:
+                async with aclosing(behaviour(requests, context)) as responses:
+                    # No time-out around `yield`, where gRPC sends: if that is cancelled, the client never hears of it.
+                    while (response := await _next_until(last_s, responses)) is not None:
+                        yield response
+            except LoginError:
+                await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
             if call is not None and (asyncio.get_running_loop().time() >= call.ends_s or call.has_ended()):
                 await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
 
@@ -186,16 +189,11 @@ async def _next_until(last_s: float | None, responses: AsyncIterator[Any]) -> An
         return None
 
 
-async def _until(ends_s: float, has_ended: Callable[[], bool], requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
-    """The requests that arrive before the login ends: at this time, by the event loop's clock, or earlier."""
-    with suppress(LoginError):
-        async with aclosing(_fail_at(ends_s, has_ended, requests)) as arriving:
-            async for request in arriving:
-                yield request
-
-
 async def _fail_at(ends_s: float, has_ended: Callable[[], bool], requests: AsyncIterator[Any]) -> AsyncGenerator[Any]:
-    """As `_until`. :raises LoginError: the login has ended before the requests have"""
+    """The requests that arrive before the login ends: at this time, by the event loop's clock, or earlier.
+
+    :raises LoginError: the login has ended before the requests have
+    """
     now_s = asyncio.get_running_loop().time
     async with read(requests) as arriving:
         while now_s() < ends_s:

@@ -15,6 +15,7 @@ from ...proto import broker_pb2
 from ...proto.ended_calls import read
 from ...proto.errors import ErrorCode
 from ..replication.partition_request import ProduceOutcome
+from ..security.sasl.exchange import LoginError
 
 logger = logging.getLogger(__name__)
 
@@ -43,9 +44,11 @@ class ProduceStream:
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
         self._read_all = False
         self.complaint: Complaint | None = None
+        self.login_has_ended = False
 
     async def read(self, requests: AsyncIterator[broker_pb2.ProduceRequest]) -> None:
-        """Starts each request as it arrives. Returns when the client has sent its last one, or an invalid one."""
+        """Starts each request as it arrives. Returns when the client has sent its last one or an invalid one, or when
+        its login has ended."""
         try:
             async with read(requests) as arriving:
                 async for request in arriving:
@@ -57,6 +60,8 @@ class ProduceStream:
                     if room is not None:
                         await room
                     self._begin(request)
+        except LoginError:
+            self.login_has_ended = True
         finally:
             self._read_all = True
             self._end_if_idle()
@@ -82,6 +87,8 @@ class ProduceStream:
 
     def _end_if_idle(self) -> None:
         if self._read_all and not self._pending:
+            if self.login_has_ended:
+                self._outbox.put_nowait(broker_pb2.ProduceResponse(login_has_ended=True))
             self._outbox.put_nowait(None)
 
     async def responses(self) -> AsyncIterator[broker_pb2.ProduceResponse]:

@@ -66,6 +66,8 @@ each."""
 WAIT_MS_MAX: Final = 300_000
 
 _WITH_LEADER_HINT: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
+_LEAVING_SECONDS: Final = 2.0
+"""For a client to leave a stream by itself. If the broker ends it while the client writes, responses can get lost."""
 _ALLOWED_ACKS: Final = (-1, 0, 1)
 _NO_TRANSACTIONAL_ID: Final = ProduceOutcome(
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -179,6 +181,8 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             stream.close()
         if stream.complaint:
             await abort(context, *stream.complaint)
+        if stream.login_has_ended:
+            await asyncio.sleep(_LEAVING_SECONDS)
 
     def _complaint_about(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
         if request.acks not in _ALLOWED_ACKS:

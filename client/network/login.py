@@ -111,14 +111,6 @@ class LoggedInStub:
         setattr(self, name, made)
         return made
 
-    async def log_in(self, timeout_s: float) -> None:
-        """Logs in if that is due. Streams do not by themselves, because nobody waits for them to open.
-
-        :raises KafkaError: see `ClientLogin.log_in`
-        :raises grpc.RpcError: the broker cannot be reached
-        """
-        await self._log_in(_now() + timeout_s)
-
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:
             ends_at = None if timeout is None else _now() + timeout

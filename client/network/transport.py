@@ -83,6 +83,10 @@ class Channels:
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
 
     @property
+    def logs_in(self) -> bool:
+        return self._login is not None
+
+    @property
     def renew_at_s(self) -> float:
         """See `ClientLogin.renew_at_s`; never for a client without a login."""
         return math.inf if self._login is None else self._login.renew_at_s

@@ -3,25 +3,34 @@
 If the stream breaks, or a request has no response after `request_timeout_ms`, the whole stream is given up. The outcome
 of all requests on it is then unknown (rule 16). The next request opens a new stream.
 
-A broker ends a stream with the login that it was opened with, and does not read what is sent later. So some time
-before, the client logs in again, waits for the responses on the old stream, and goes on with a new one.
+A broker ends a stream with the login that it was opened with. So some time before, the client logs in again, waits for
+the responses on the old stream, and goes on with a new one. If the login ends earlier, or the broker is too far behind,
+it says so after its last response. The other requests were not carried out, and are repeated on the new stream. That is
+no retry, so it also happens with `acks=0` or `retries=0`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple
 
 import grpc
 import grpc.aio
 
-from ...proto.broker_pb2 import PartitionProduceRequest, PartitionProduceResponse, ProduceRequest, ProduceResponse
+from ...proto.broker_pb2 import (
+    MetadataRequest,
+    PartitionProduceRequest,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+)
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
+from ..network.transport import call as single_call
 from ..structs import BrokerAddress
 from .partition_queue import PartitionQueue
 from .produce_message import produce_message
@@ -29,7 +38,7 @@ from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
 
-_LOGIN_SECONDS_MAX: Final = 30.0
+_LOGIN_MS_MAX: Final = 30_000
 
 
 class SentBatch(NamedTuple):
@@ -45,6 +54,7 @@ class SentRequest(NamedTuple):
 
     sent_at_ms: int
     batches: dict[TopicPartition, SentBatch]
+    message: bytes  # to repeat it after the end of a login; empty for a client that has none
 
 
 OnAnswer = Callable[[SentBatch, PartitionProduceResponse], None]
@@ -109,10 +119,9 @@ class ProduceStream:
             if self._requests:
                 return False  # on a second stream, later records could overtake these
             self._end_call()
-        if self._now_s() < self._channels.renew_at_s:
+        if not self._channels.logs_in:
             return True
-        self._login_began_ms = self._clock.monotonic_ms()
-        self._start(self._log_in(address))
+        self._open_after_login(address)
         return False
 
     def has_sent_by(self, now_ms: int) -> bool:
@@ -133,10 +142,13 @@ class ProduceStream:
         self._without_acks = request.acks == 0
         self._next_request_id += 1
         request.request_id = self._next_request_id
+        message = produce_message(request, partitions)
         sent = {entry.batch.topic_partition: entry for entry in batches}
-        self._requests[self._next_request_id] = SentRequest(self._clock.monotonic_ms(), sent)
+        self._requests[self._next_request_id] = SentRequest(
+            self._clock.monotonic_ms(), sent, message if self._channels.logs_in else b""
+        )
         self._writing = True
-        self._start(self._write(self._call, produce_message(request, partitions)))
+        self._start(self._write(self._call, (message,)))
 
     def break_off(self, error: KafkaError) -> None:
         """Gives up the stream. The outcome of everything on it is unknown."""
@@ -144,15 +156,13 @@ class ProduceStream:
         requests, self._requests = self._requests, {}
         self._on_broken(self, [entry for sent in requests.values() for entry in sent.batches.values()], error)
 
-    def check_timeout(self, now_ms: int, request_timeout_ms: int) -> None:
-        """Gives up the stream if its oldest request has waited too long."""
+    def check_timeout(self, now_ms: int, timeout_ms: int) -> None:
+        """Gives up the stream if its oldest request has waited too long. With acks=0: since the last response."""
         oldest = self.oldest_sent_at_ms
         if oldest is not None and self._without_acks:
-            oldest = max(oldest, self._answered_at_ms)  # nothing would be sent again: a slow broker is better than none
-        if oldest is not None and now_ms - oldest > request_timeout_ms:
-            self.break_off(
-                RequestTimedOutError(f"broker {self.broker_id} did not respond within {request_timeout_ms} ms")
-            )
+            oldest = max(oldest, self._answered_at_ms)
+        if oldest is not None and now_ms - oldest > timeout_ms:
+            self.break_off(RequestTimedOutError(f"broker {self.broker_id} did not respond within {timeout_ms} ms"))
 
     async def close(self) -> None:
         """Ends the stream without telling the owner."""
@@ -173,7 +183,7 @@ class ProduceStream:
         return task
 
     def _open(self, address: BrokerAddress) -> None:
-        self.address, self.login_error = address, None
+        self.address = address
         self._renew_at_s = self._channels.renew_at_s
         self._call = self._channels.stub(address).ProduceStream(wait_for_ready=False)
         self._reader = self._start(self._read(self._call))
@@ -185,23 +195,30 @@ class ProduceStream:
         if call is not None:
             call.cancel()
 
+    def _open_after_login(self, address: BrokerAddress) -> None:
+        self._login_began_ms = self._clock.monotonic_ms()
+        self._start(self._log_in(address))
+
     async def _log_in(self, address: BrokerAddress) -> None:
+        """Opens a stream once the broker has accepted the login, and repeats the requests that have no response."""
         failure: KafkaError | None = None
         try:
-            await self._channels.stub(address).log_in(_LOGIN_SECONDS_MAX)
-        except grpc.RpcError as error:
-            failure = translate(error)
+            # Unlike a stream, a single call logs in if that is due, and again if it is refused.
+            await single_call(self._channels.stub(address).GetMetadata, MetadataRequest(), _LOGIN_MS_MAX)
         except KafkaError as error:
             failure = error
         self._login_began_ms, self.login_error = None, failure
-        if failure is None:
-            self._on_writable()
-        else:
+        if failure is not None:
             self.break_off(failure)
+            return
+        self._open(address)
+        self._writing = True
+        await self._write(self._call, [sent.message for sent in self._requests.values()])
 
-    async def _write(self, call: Any, request: bytes) -> None:
+    async def _write(self, call: Any, requests: Sequence[bytes]) -> None:
         try:
-            await call.write(request)
+            for request in requests:
+                await call.write(request)
         except (grpc.RpcError, asyncio.InvalidStateError) as error:
             self._ended(call, translate(error) if isinstance(error, grpc.RpcError) else None)
         else:
@@ -223,6 +240,14 @@ class ProduceStream:
 
     def _answered(self, call: Any, response: ProduceResponse) -> None:
         if call is not self._call:
+            return
+        if response.login_has_ended:
+            address = self.address
+            self._end_call()
+            if self._requests and address is not None:
+                self._open_after_login(address)
+            else:
+                self._on_writable()
             return
         sent = self._requests.pop(response.request_id, None)
         if sent is None:

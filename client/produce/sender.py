@@ -94,6 +94,8 @@ class Sender:
         self._on_release = on_release  # called without the lock when memory becomes free
         self._transactions = transactions
         self._compression = record_codec.compression_number(config.compression_type)
+        # With acks=0 nothing is sent again, so a broker that is slow, as under a quota, is better than none.
+        self._timeout_ms = config.delivery_timeout_ms if config.acks == 0 else config.request_timeout_ms
         self._streams: dict[int, ProduceStream] = {}
         self._producer_ids = ProducerIdSource(
             cluster,
@@ -163,7 +165,7 @@ class Sender:
         while any(stream.has_sent_by(began_ms) for stream in self._streams.values()):
             await asyncio.sleep(_ANSWER_LOOK_S)
             for stream in list(self._streams.values()):
-                stream.check_timeout(self._clock.monotonic_ms(), self._config.request_timeout_ms)
+                stream.check_timeout(self._clock.monotonic_ms(), self._timeout_ms)
 
     # --- sending --------------------------------------------------------------------------------------------------
 
@@ -459,7 +461,7 @@ class Sender:
         now_ms = self._clock.monotonic_ms()
         self._expire(now_ms)
         for stream in list(self._streams.values()):
-            stream.check_timeout(now_ms, self._config.request_timeout_ms)
+            stream.check_timeout(now_ms, self._timeout_ms)
             oldest = stream.waits_since_ms
             stalled = oldest is not None and now_ms - oldest > STALLED_AFTER_MS
             self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)

@@ -744,7 +744,7 @@ def test_acks_0_waits_for_a_broker_that_reads_slowly(monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(stream, "_clock", SimpleNamespace(monotonic_ms=lambda: now_ms))
         for turn in turns:
             now_ms += 20_000
-            stream.check_timeout(now_ms, request_timeout_ms=30_000)
+            stream.check_timeout(now_ms, timeout_ms=30_000)
             oldest = next(iter(stream._requests))
             turn.set()
             await until(lambda oldest=oldest: oldest not in stream._requests)  # type: ignore[misc]

@@ -32,6 +32,7 @@ from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.exchange import LoginError
 from klamm.broker.security.sasl.key_set import KeySet
 from klamm.broker.transactions.producer_session import Liveness, ProducerSession
+from klamm.client import AsyncConsumer
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
 from klamm.client.network import login as client_login
@@ -48,6 +49,7 @@ from klamm.proto.broker_pb2 import (
     InitProducerIdRequest,
     LoginRequest,
     ProduceRequest,
+    ProduceResponse,
     ProducerHeartbeat,
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
@@ -75,10 +77,10 @@ class Served:
         self.address = f"localhost:{port}"
         self.seen = seen
 
-    def set_password(self, password: str | None, user: str = USER) -> None:
+    def set_password(self, password: str | None, user: str = USER, salt: bytes = b"salt") -> None:
         """None removes the user."""
         for mechanism in ScramMechanism:
-            message = ScramCredential.of_password(user, mechanism, password or "", b"salt").to_message()
+            message = ScramCredential.of_password(user, mechanism, password or "", salt).to_message()
             change = {"deletions" if password is None else "upsertions": [message]}
             applied = self.broker.cluster.run(alter_scram_credentials=AlterScramCredentialsCommand(**change))
             assert [each.error_code for each in applied.response.alter_scram_credentials.users] == [0]
@@ -387,6 +389,22 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
         asyncio.run(cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call)))
 
 
+def test_so_is_a_stream_whose_login_ends_before_it_is_served() -> None:
+    async def admit(*_: Any, **__: Any) -> tuple[str, float]:
+        return USER, 60.0
+
+    async def serve(*_: Any) -> AsyncIterator[str]:
+        raise LoginError("the login has expired")
+        yield
+
+    async def main(_: VirtualLoop) -> None:
+        logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
+        with pytest.raises(PermissionError, match="UNAVAILABLE"):
+            await anext(LoginGuard(logins)._stream(serve, is_single=False)(None, cast(Any, Stranger("10.0.0.1"))))
+
+    run_virtual(main)
+
+
 def test_an_idle_stream_ends_at_once_with_its_login() -> None:
     """Otherwise the next record would be sent in vain, and a producer without retries would lose it."""
 
@@ -470,6 +488,29 @@ def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.parametrize("acks", [0, 1])
+@pytest.mark.parametrize("has_stream", [False, True])
+def test_nor_does_it_lose_anything_when_its_password_is_set_again(acks: int, has_stream: bool, tmp_path: Path) -> None:
+    """That ends its login at once, which only the broker knows. What was not read is sent again, in order."""
+
+    async def test(served: Served) -> None:
+        settings = {"bootstrap_servers": served.address, **login_of("PLAIN")}
+        values = [b"%d" % number for number in range(12)]
+        async with AsyncProducer(acks=acks, retries=0, linger_ms=0, batch_size=1, **settings) as producer:
+            await producer.partitions_for("t")
+            for number in range(0, len(values), 4):
+                if number or not has_stream:
+                    served.set_password(PASSWORD, salt=values[number])
+                await asyncio.gather(*[await producer.send("t", value) for value in values[number : number + 4]])
+                await producer.flush()
+        end = await served.broker.replica_manager.list_offset(TopicPartition("t", 0), LATEST_TIMESTAMP, None)
+        assert end.offset == len(values)
+        async with AsyncConsumer("t", auto_offset_reset="earliest", **settings) as consumer:
+            assert [(await consumer.getone()).value for _ in values] == values
+
+    run(tmp_path, SASL, test)
+
+
 @pytest.mark.parametrize("held_by", ["a request that never comes", "a stream that is silent"])
 def test_the_connection_of_a_call_that_outlives_its_password_is_closed(held_by: str, tmp_path: Path) -> None:
     """Otherwise whoever once had the password could keep all calls of the user busy."""
@@ -534,6 +575,7 @@ def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
                 served.set_password(PASSWORD, user="eve")
             served.set_password(None)
             await call.write(ProduceRequest(request_id=2, acks=1))
+            assert await call.read() == ProduceResponse(login_has_ended=True)
             assert (await refusal(call.read()))[0] is grpc.StatusCode.UNAVAILABLE
 
     run(tmp_path, SASL, test)
