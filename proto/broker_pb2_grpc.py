@@ -282,7 +282,8 @@ class BrokerServicer(object):
 
     def ProduceStream(self, request_iterator, context):
         """Many requests under way at once. Appends happen in the order of the requests; each answer names its request and
-        comes when it is ready, so a later one may come first.
+        comes when it is ready, so a later one may come first. Where clients log in, the broker first sends the metadata
+        "klamm-accepted". From then on, it tells the end of the login by a response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

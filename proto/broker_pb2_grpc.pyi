@@ -44,7 +44,8 @@ class BrokerStub:
     Produce: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ProduceRequest, _broker_pb2.ProduceResponse]
     ProduceStream: _grpc.StreamStreamMultiCallable[_broker_pb2.ProduceRequest, _broker_pb2.ProduceResponse]
     """Many requests under way at once. Appends happen in the order of the requests; each answer names its request and
-    comes when it is ready, so a later one may come first.
+    comes when it is ready, so a later one may come first. Where clients log in, the broker first sends the metadata
+    "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _grpc.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]
@@ -120,7 +121,8 @@ class BrokerAsyncStub(BrokerStub):
     Produce: _aio.UnaryUnaryMultiCallable[_broker_pb2.ProduceRequest, _broker_pb2.ProduceResponse]  # type: ignore[assignment]
     ProduceStream: _aio.StreamStreamMultiCallable[_broker_pb2.ProduceRequest, _broker_pb2.ProduceResponse]  # type: ignore[assignment]
     """Many requests under way at once. Appends happen in the order of the requests; each answer names its request and
-    comes when it is ready, so a later one may come first.
+    comes when it is ready, so a later one may come first. Where clients log in, the broker first sends the metadata
+    "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _aio.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]  # type: ignore[assignment]
     ListOffsets: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]  # type: ignore[assignment]
@@ -211,7 +213,8 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_broker_pb2.ProduceResponse], _abc.AsyncIterator[_broker_pb2.ProduceResponse]]:
         """Many requests under way at once. Appends happen in the order of the requests; each answer names its request and
-        comes when it is ready, so a later one may come first.
+        comes when it is ready, so a later one may come first. Where clients log in, the broker first sends the metadata
+        "klamm-accepted". From then on, it tells the end of the login by a response.
         """
 
     @_abc_1.abstractmethod

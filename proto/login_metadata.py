@@ -18,6 +18,9 @@ _EXCHANGE_ID: Final = "klamm-sasl-exchange"
 
 Metadata = tuple[tuple[str, str | bytes], ...]
 
+STREAM_ACCEPTED: Final = "klamm-accepted"
+"""In the first metadata that a broker sends on a produce stream, if it has accepted the login."""
+
 
 class LoginMessage(NamedTuple):
     """One message of a SASL exchange."""

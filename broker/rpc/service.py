@@ -26,6 +26,7 @@ from ...proto.identifiers import (
     TopicPartition,
     told_topic_id,
 )
+from ...proto.login_metadata import STREAM_ACCEPTED
 from ...proto.record_batch import HEADER_SIZE, Buffer, parse_header
 from ..access.partitions import ClientPartitions
 from ..access.view import ClientView
@@ -54,7 +55,7 @@ from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
 from .produce_stream import ProduceStream
 from .security import SecurityCalls
-from .throttling import ClientThrottle
+from .throttling import ClientThrottle, while_logged_in
 from .transactions import TransactionCalls
 
 PRODUCE_REQUESTS_IN_FLIGHT_MAX: Final = 256
@@ -154,7 +155,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         if complaint:
             await abort(context, *complaint)
         client = self._parts.seen_by(context)
-        room = self._room_for(client, context.peer(), request)
+        room = self._room_for(client, context, request)
         if room is not None:
             await room
         return self._produce_response(request, await self._start_produce(client.partitions, request))
@@ -163,9 +164,11 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
     ) -> AsyncIterator[broker_pb2.ProduceResponse]:
         client = self._parts.seen_by(context)
+        if self._parts.logins is not None and self._parts.logins.asks:
+            await context.send_initial_metadata(((STREAM_ACCEPTED, "yes"),))
         stream = ProduceStream(
             check=self._complaint_about,
-            room=partial(self._room_for, client, context.peer()),
+            room=partial(self._room_for, client, context),
             start=partial(self._start_produce, client.partitions),
             answer=self._produce_response,
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
@@ -192,13 +195,18 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             return ErrorCode.INVALID_REQUEST, f"{len(request.partitions)} partitions; a request may name {limit}"
         return None
 
-    def _room_for(self, client: ClientView, peer: str, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
+    def _room_for(
+        self, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
+    ) -> Awaitable[None] | None:
         """What must be waited for before a request begins: the client's quota, and then memory for its batches."""
         throttle = self._parts.throttle(client)
-        return self._memory_for(request) if throttle is None else self._turn_and_memory(throttle, peer, request)
+        return self._memory_for(request) if throttle is None else self._turn_and_memory(throttle, context, request)
 
-    async def _turn_and_memory(self, throttle: ClientThrottle, peer: str, request: broker_pb2.ProduceRequest) -> None:
-        await throttle.before_produce(peer, request.ByteSize())
+    async def _turn_and_memory(
+        self, throttle: ClientThrottle, context: Context, request: broker_pb2.ProduceRequest
+    ) -> None:
+        turn = throttle.before_produce(context.peer(), request.ByteSize())
+        await while_logged_in(turn, partial(self._parts.seen_by, context))
         memory = self._memory_for(request)
         if memory is not None:
             await memory

@@ -3,13 +3,36 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from ..access.view import ClientView
 from ..security.client_quotas import LOOK_MS, ClientQuotas
+from ..security.sasl.exchange import LoginError
 
 FETCH_PAUSE_SECONDS_MAX: Final = 15.0
 """Then a fetch is answered without records: clients give up a request that has no answer after 30 s."""
+_AFTER_LOGIN_SECONDS_MAX: Final = 20.0
+
+
+async def while_logged_in(turn: Awaitable[None], check_login: Callable[[], object]) -> None:
+    """Waits for a turn, but not for long after the end of the login: the guard would cut the stream without a word.
+
+    :raises LoginError: from `check_login`. The client loses its place, and sends the request again.
+    """
+    waiting, now_s = asyncio.ensure_future(turn), asyncio.get_running_loop().time
+    valid_s = now_s()
+    try:
+        while not (await asyncio.wait({waiting}, timeout=LOOK_MS / 1000))[0]:
+            try:
+                check_login()
+                valid_s = now_s()
+            except LoginError:
+                if now_s() - valid_s >= _AFTER_LOGIN_SECONDS_MAX:
+                    raise
+        waiting.result()
+    finally:
+        waiting.cancel()
 
 
 class ClientThrottle:

@@ -21,6 +21,8 @@ from .scram import ScramLogin
 _TIMEOUT_SECONDS: Final = 15.0
 _RENEWED_AFTER: Final = 0.8
 """A client logs in again once this fraction of the lifetime is over."""
+_ATTEMPTS: Final = 3
+"""Of a client whose password was right before. If that is set again, logins end once for each of the two mechanisms."""
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/=-]+")
 _STREAMS: Final = frozenset({"ProduceStream", "HoldProducerSession"})
 
@@ -114,15 +116,16 @@ class LoggedInStub:
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:
             ends_at = None if timeout is None else _now() + timeout
-            metadata = await self._log_in(ends_at)
-            try:
-                return await method(request, metadata=metadata, timeout=_left(ends_at), **options)
-            except grpc.RpcError as error:
-                if error_number(error) != ErrorCode.SASL_AUTHENTICATION_FAILED:
-                    raise
-            # The password may have changed, or the brokers' clocks differ.
-            metadata = await self._log_in(ends_at, refused=metadata)
-            return await method(request, metadata=metadata, timeout=_left(ends_at), **options)
+            metadata, attempts = None, 0
+            while True:
+                try:
+                    metadata = await self._log_in(ends_at, refused=metadata)
+                    return await method(request, metadata=metadata, timeout=_left(ends_at), **options)
+                except grpc.RpcError as error:
+                    attempts += 1
+                    is_refused = error_number(error) == ErrorCode.SASL_AUTHENTICATION_FAILED
+                    if not (is_refused and self._login.metadata and attempts < _ATTEMPTS):
+                        raise
 
         return call
 

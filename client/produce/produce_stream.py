@@ -28,6 +28,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
+from ...proto.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
@@ -39,6 +40,9 @@ from .producer_batch import ProducerBatch
 logger = logging.getLogger(__name__)
 
 _LOGIN_MS_MAX: Final = 30_000
+_PATIENCE_S: Final = 5.0
+"""How long logins may fail before the requests that wait to be repeated are given up."""
+_AGAIN_S: Final = 0.2
 
 
 class SentBatch(NamedTuple):
@@ -138,7 +142,7 @@ class ProduceStream:
     ) -> None:
         """Starts to write a request with these partitions and their records. Call it only if `is_ready` has said so."""
         if self._call is None:
-            self._open(address)
+            self._use(self._open(address), address)
         self._without_acks = request.acks == 0
         self._next_request_id += 1
         request.request_id = self._next_request_id
@@ -182,11 +186,13 @@ class ProduceStream:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _open(self, address: BrokerAddress) -> None:
-        self.address = address
+    def _open(self, address: BrokerAddress) -> Any:
         self._renew_at_s = self._channels.renew_at_s
-        self._call = self._channels.stub(address).ProduceStream(wait_for_ready=False)
-        self._reader = self._start(self._read(self._call))
+        return self._channels.stub(address).ProduceStream(wait_for_ready=False)
+
+    def _use(self, call: Any, address: BrokerAddress) -> None:
+        self._call, self.address = call, address
+        self._reader = self._start(self._read(call))
 
     def _end_call(self) -> None:
         call, self._call, self._reader = self._call, None, None
@@ -200,20 +206,39 @@ class ProduceStream:
         self._start(self._log_in(address))
 
     async def _log_in(self, address: BrokerAddress) -> None:
-        """Opens a stream once the broker has accepted the login, and repeats the requests that have no response."""
-        failure: KafkaError | None = None
-        try:
-            # Unlike a stream, a single call logs in if that is due, and again if it is refused.
-            await single_call(self._channels.stub(address).GetMetadata, MetadataRequest(), _LOGIN_MS_MAX)
-        except KafkaError as error:
-            failure = error
-        self._login_began_ms, self.login_error = None, failure
-        if failure is not None:
-            self.break_off(failure)
-            return
-        self._open(address)
+        """Opens a stream with a login that the broker accepts, and repeats the requests that have no response."""
+        patient_until_s = self._now_s() + _PATIENCE_S
+        while True:
+            try:
+                call = await self._accepted_call(address)
+                break
+            except KafkaError as error:
+                self.login_error = error
+                if not self._requests or self._now_s() >= patient_until_s:
+                    self._login_began_ms = None
+                    self.break_off(error)
+                    return
+            await asyncio.sleep(_AGAIN_S)
+        self._login_began_ms = self.login_error = None
+        self._use(call, address)
         self._writing = True
-        await self._write(self._call, [sent.message for sent in self._requests.values()])
+        await self._write(call, [sent.message for sent in self._requests.values()])
+
+    async def _accepted_call(self, address: BrokerAddress) -> Any:
+        """:raises KafkaError: the broker refuses the login, or cannot be reached"""
+        # Unlike a stream, a single call logs in if that is due, and again if it is refused.
+        await single_call(self._channels.stub(address).GetMetadata, MetadataRequest(), _LOGIN_MS_MAX)
+        call = self._open(address)
+        try:
+            async with asyncio.timeout(_LOGIN_MS_MAX / 1000):
+                if any(key == STREAM_ACCEPTED for key, _ in await call.initial_metadata()):
+                    return call
+                raise NetworkError(f"broker {self.broker_id} refused the stream: {await call.details()}")
+        except BaseException as error:
+            call.cancel()
+            if isinstance(error, TimeoutError) and not isinstance(error, KafkaError):
+                raise RequestTimedOutError(f"broker {self.broker_id} did not accept the stream in time") from None
+            raise
 
     async def _write(self, call: Any, requests: Sequence[bytes]) -> None:
         try:

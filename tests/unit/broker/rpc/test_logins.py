@@ -22,10 +22,11 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, 
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.listeners import ListenerSecurity
 from klamm.broker.replication.partition_request import LATEST_TIMESTAMP
-from klamm.broker.rpc import login_guard, logins
+from klamm.broker.rpc import login_guard, logins, throttling
 from klamm.broker.rpc.login_guard import LoginGuard
 from klamm.broker.rpc.logins import GrpcLogins
 from klamm.broker.rpc.service import BrokerService
+from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.security.login_token import LoginTokens
 from klamm.broker.security.principal_rules import parse_principal_rules
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
@@ -36,8 +37,10 @@ from klamm.client import AsyncConsumer
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
 from klamm.client.network import login as client_login
+from klamm.client.network.login import ClientLogin
 from klamm.client.network.scram import ScramLogin
 from klamm.client.network.transport import translate
+from klamm.client.produce.produce_stream import ProduceStream
 from klamm.client.producer import AsyncProducer, Producer
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.standard_services import add_standard_services
@@ -508,6 +511,52 @@ def test_nor_does_it_lose_anything_when_its_password_is_set_again(acks: int, has
         async with AsyncConsumer("t", auto_offset_reset="earliest", **settings) as consumer:
             assert [(await consumer.getone()).value for _ in values] == values
 
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.parametrize("moment", ["during the next login", "before the next stream", "provider fails"])
+def test_nor_when_its_next_login_is_disturbed(moment: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A password is set for one mechanism after the other, so its second change meets the login after the first."""
+
+    async def test(served: Served) -> None:
+        owner, name = (ProduceStream, "_open") if moment == "before the next stream" else (ClientLogin, "_ask")
+        usual, calls = getattr(owner, name), []
+
+        def disturbed(*arguments: Any) -> Any:
+            calls.append(name)
+            if len(calls) == (2 if moment == "during the next login" else 1):
+                if moment == "provider fails":
+                    raise SaslAuthenticationFailedError("sasl_oauth_token_provider has no token")
+                served.set_password(PASSWORD, salt=b"second")
+            return usual(*arguments)
+
+        settings = {"bootstrap_servers": served.address, **login_of()}
+        async with AsyncProducer(acks=1, retries=0, linger_ms=0, **settings) as producer:
+            await producer.send_and_wait("t", b"0")
+            monkeypatch.setattr(owner, name, disturbed)
+            served.set_password(PASSWORD, salt=b"first")
+            assert (await producer.send_and_wait("t", b"1")).offset == 1
+            assert len(calls) >= 2
+
+    run(tmp_path, SASL, test)
+
+
+def test_nor_when_a_quota_holds_its_request_back_for_longer_than_the_login(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(served: Served) -> None:
+        async def held_once(*_: Any) -> None:
+            monkeypatch.setattr(ClientQuotas, "admit_produce", admit_produce)
+            served.set_password(PASSWORD, salt=b"again")
+            await asyncio.Event().wait()
+
+        admit_produce = ClientQuotas.admit_produce
+        monkeypatch.setattr(ClientQuotas, "are_set", True)
+        monkeypatch.setattr(ClientQuotas, "admit_produce", held_once)
+        async with AsyncProducer(acks=1, retries=0, bootstrap_servers=served.address, **login_of()) as producer:
+            assert (await producer.send_and_wait("t", b"0")).offset == 0
+
+    monkeypatch.setattr(throttling, "_AFTER_LOGIN_SECONDS_MAX", 0.0)
     run(tmp_path, SASL, test)
 
 
