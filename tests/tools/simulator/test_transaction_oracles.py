@@ -231,12 +231,14 @@ def test_readers_of_committed_records_get_all_of_them_and_no_others() -> None:
     ]  # fmt: skip
     sent = dict.fromkeys((b"a", b"b", b"c"), transaction)
 
-    def read(*polls: Poll) -> list[str]:
+    def read(*polls: Poll, deleted_below: int = 0) -> list[str]:
         reports = Reports()
-        OutcomeOracle(reports).reads("t-0", records, polls, sent)
+        OutcomeOracle(reports).reads("t-0", records, polls, sent, deleted_below)
         return reports
 
     assert read(poll(0, b"a"), poll(3, b"b"), poll(4, b"c")) == []
     assert read(poll(1, b"x")) == ["T3"]
+    assert read(poll(0, b"a"), poll(4, b"c"), deleted_below=3) == ["T18"]
+    assert read(poll(0, b"a"), poll(4, b"c"), deleted_below=4) == []
     assert read(poll(0, b"a", at_s=1.0)) == ["T3"]
     assert read(poll(0, b"a"), poll(4, b"c")) == ["T18"]

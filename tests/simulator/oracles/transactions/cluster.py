@@ -204,7 +204,9 @@ class ClusterTransactions:
             if ledger.incarnations or not self._stays((topic, number)):
                 continue
             polls = [poll for poll in ledger.polls if poll.read_committed and poll.place == (topic, number)]
-            self._outcomes.reads(f"{topic}-{number}", records, polls, sent)
+            (state,) = self._states([(topic, number)])
+            deleted_below = max(self._oracles.commits.of(state.topic_id_partition).deletions.values(), default=0)
+            self._outcomes.reads(f"{topic}-{number}", records, polls, sent, deleted_below)
 
     def _check_offsets(self, offsets: list[FatedRecord]) -> None:
         """T33: the coordinators have what the log says."""
@@ -215,8 +217,10 @@ class ClusterTransactions:
         for state in topic.partitions:
             server = serving_server(self._oracles.world.brokers[int(state.leader or BrokerId(0))])
             shard = None if server is None else server._groups._shards.get(state.partition)
-            for group in () if shard is None else shard.offsets.group_ids():
-                assert shard is not None
+            if shard is None:
+                continue
+            shard.settle_offsets()  # as before every answer: a failed commit may be on all replicas by now
+            for group in shard.offsets.group_ids():
                 shown.update(
                     ((group, *each), int(value.offset)) for each, value in shard.offsets.committed(group).items()
                 )

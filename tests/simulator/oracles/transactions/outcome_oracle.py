@@ -66,10 +66,15 @@ class OutcomeOracle:
             self._report("T5", f"{name} was told to be aborted, and is committed: {committed}")
 
     def reads(
-        self, name: str, records: Sequence[FatedRecord], polls: Iterable[Poll], sent: Mapping[bytes, Transaction]
+        self,
+        name: str,
+        records: Sequence[FatedRecord],
+        polls: Iterable[Poll],
+        sent: Mapping[bytes, Transaction],
+        deleted_below: int = 0,
     ) -> None:
         """Checks what readers of committed records got of one partition, each in its order. `sent` has the transaction
-        of each value."""
+        of each value. They may skip deleted records, which are back if all replicas were killed before a checkpoint."""
         fates = {record.offset: record for record in records}
         last: dict[str, int] = {}
         for poll in polls:
@@ -87,7 +92,8 @@ class OutcomeOracle:
             last[poll.consumer] = poll.offset
             if before is None:
                 continue
-            skipped = [offset for offset in range(before + 1, poll.offset) if _is_committed(fates.get(offset))]
+            between = range(max(before + 1, deleted_below), poll.offset)
+            skipped = [offset for offset in between if _is_committed(fates.get(offset))]
             if skipped:
                 self._report(
                     "T18",
