@@ -178,6 +178,7 @@ class Attack:
         await self._target.neighbour.until_served()
         await asyncio.sleep(_EXPIRY_S)
         await self._target.neighbour.until_served()
+        loop.tasks = [task for task in loop.tasks if not task.done()]  # the simulator keeps up to thousands of them
         gc.collect()
         resident_bytes = _PROCESS.memory_info().rss
         self._report.memory.append(Memory(self._report.frames, sys.getallocatedblocks(), resident_bytes))
