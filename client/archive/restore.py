@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
 from ...proto.access_control import (
     is_address,
 )
-from ...proto.errors import ErrorCode, KafkaConfigurationError, KafkaError
+from ...proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, KafkaTimeoutError, error_for
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
 from ..admin import AsyncAdmin
 from ..async_consumer import AsyncConsumer
@@ -33,6 +34,9 @@ _WHILE_RESTORING: Final = {
 """Otherwise old records would be refused, deleted again at once, or get the time of today."""
 _PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
 """A topic can have larger records than producers send by default."""
+_UNCONFIRMED_MAX: Final = 50_000
+_LOOKS: Final = 300
+_LOOK_MS: Final = 100
 _EARLIEST: Final = -2
 _LATEST: Final = -1
 
@@ -62,7 +66,8 @@ async def restore(
     Records keep their partition, order, key, value, headers and time. Their offsets begin at 0 again, and those of
     groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped.
 
-    Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there.
+    Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
+    that is empty gets the records and the settings of the backup.
 
     :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
         would be changed has members; nothing was changed
@@ -92,12 +97,16 @@ async def restore(
                             f"{topic.name}: the replication factor is {brokers}, not {topic.replication_factor}: the "
                             "cluster has no more brokers"
                         )
+                    afterwards = _final(topic)
+                else:
+                    afterwards = await _prepare(archive, admin, topic, done[topic.name])
                 count = restored.records
                 for number in range(topic.partitions):
                     partition = TopicPartition(topic.name, number)
                     records = archive.partition(topic.folder, number)
                     places[partition] = await _write(records, producer, partition, done[topic.name][number], restored)
-                await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, _final(topic))])
+                if afterwards:
+                    await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, afterwards)])
                 restored.topics += 1
                 on_progress(f"{topic.name}: {restored.records - count} records")
         await _restore_groups(admin, manifest, places, missing, restored)
@@ -115,6 +124,25 @@ def _new(topic: ArchivedTopic, replication_factor: int) -> NewTopic:
 
 def _final(topic: ArchivedTopic) -> dict[str, str | None]:
     return {**dict.fromkeys(_WHILE_RESTORING), **topic.settings}
+
+
+async def _prepare(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> dict[str, str | None]:
+    """Makes a topic that exists take the records that it lacks. Returns the settings to change afterwards.
+
+    It gets those of the backup if it is empty, or if an interrupted restore has left it. Otherwise it keeps its own.
+    """
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    entries = (await admin.describe_configs([resource]))[resource]
+    own = {entry.name: entry.value for entry in entries if entry.source == "TOPIC"}
+    if _WHILE_RESTORING.items() <= own.items():
+        return _final(topic)
+    rests = (
+        islice(archive.partition(topic.folder, number).records(), count, None) for number, count in enumerate(done)
+    )
+    if all(next(rest, None) is None for rest in rests):
+        return {}
+    await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, dict(_WHILE_RESTORING))])
+    return {name: own.get(name) for name in _WHILE_RESTORING} if any(done) else _final(topic)
 
 
 async def _done(
@@ -163,27 +191,48 @@ async def _is_restored(
             break
     consumer.assign([partition])
     consumer.seek(partition, count - 1)
-    last = await consumer.getone()
-    return archived == (last.timestamp, last.key, last.value)
+    for _ in range(_LOOKS):
+        for last in (await consumer.poll(timeout_ms=_LOOK_MS, max_records=1)).get(partition, ()):
+            return archived == (last.timestamp, last.key, last.value)
+        if await consumer.position(partition) >= count:
+            return False  # the end of a transaction, which a restore never writes
+    raise KafkaTimeoutError(f"the last record of {partition} cannot be read; try again when it has a leader")
 
 
 async def _write(
     records: ArchivedPartition, producer: AsyncProducer, partition: TopicPartition, done: int, restored: Restored
 ) -> list[int]:
     """Writes the records after the first `done`. Returns the offsets that all of them had, in order."""
-    places = []
-    sent = None
+    places: list[int] = []
+    sent: list[Awaitable[object]] = []
     for record in records.records():
         places.append(record.offset)
         if len(places) > done:
-            sent = await producer.send(
-                partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
+            sent.append(
+                await producer.send(
+                    partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
+                )
             )
             restored.records += 1
-    if sent is not None:
-        await producer.flush()
-        await sent  # raises if anything has failed: a producer keeps the order
+            if len(sent) >= _UNCONFIRMED_MAX:
+                await _confirm(producer, partition, sent)
+    await _confirm(producer, partition, sent)
     return places
+
+
+async def _confirm(producer: AsyncProducer, partition: TopicPartition, sent: list[Awaitable[object]]) -> None:
+    """Looks at each record, and empties the list: later ones are written even if an earlier one was refused.
+
+    :raises KafkaError: one was not written
+    """
+    await producer.flush()
+    try:
+        for each in sent:
+            await each
+    except KafkaError as error:
+        advice = "run the command again, and delete the topic first if it then says so"
+        raise error_for(error.error_code, f"{partition} is not complete: {error}; {advice}") from error
+    sent.clear()
 
 
 async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collection[str]) -> None:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -39,7 +40,12 @@ from klamm.proto.access_control import (
     Permission,
     ResourceType,
 )
-from klamm.proto.errors import ClusterAuthorizationFailedError, CorruptRecordError, SaslAuthenticationFailedError
+from klamm.proto.errors import (
+    ClusterAuthorizationFailedError,
+    CorruptRecordError,
+    KafkaError,
+    SaslAuthenticationFailedError,
+)
 
 pytestmark = pytest.mark.integration
 RULE = AccessControlEntry(
@@ -389,3 +395,64 @@ def test_a_damaged_backup_is_told(source: str, tmp_path: Path) -> None:
         asyncio.run(back_up(folder / "topics", bootstrap_servers=source))
     with pytest.raises(KafkaConfigurationError, match="has no backup"):
         asyncio.run(restore(tmp_path, bootstrap_servers=source))
+
+
+def own_settings(admin: Admin, topic: str) -> dict[str, str]:
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic)
+    return {each.name: each.value for each in admin.describe_configs([resource])[resource] if each.source == "TOPIC"}
+
+
+def test_a_topic_that_has_come_back_empty_gets_all_records_or_an_error(
+    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client that asks for a deleted topic can create it again, with the usual limits."""
+    limits = {"max.message.bytes": "4000000"}
+    with Admin(bootstrap_servers=source) as admin:
+        admin.create_topics([NewTopic("large", 1, 1, topic_configs=limits)])
+        with Producer(bootstrap_servers=source, max_request_size=4_000_000) as producer:
+            for value in (b"first", Random(0).randbytes(2_000_000), b"last"):
+                producer.send("large", value).get()
+        asyncio.run(back_up(tmp_path, ["large"], bootstrap_servers=source))
+        for is_refused in (False, True):
+            admin.delete_topics(["large"])
+            admin.create_topics([NewTopic("large", 1, 1)])
+            if is_refused:
+                monkeypatch.setitem(restoring._WHILE_RESTORING, "max.message.bytes", "1000")
+                with pytest.raises(KafkaError, match=r"large-0 is not complete.*delete the topic"):
+                    asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source))
+            else:
+                assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
+                assert [each.offset for each in admin.list_offsets({("large", 0): -1}).values() if each] == [3]
+                assert own_settings(admin, "large") == limits
+        admin.delete_topics(["large"])
+
+
+@pytest.mark.parametrize("lacks_records", [False, True])
+def test_a_topic_that_is_still_there_keeps_its_settings(lacks_records: bool, source: str, tmp_path: Path) -> None:
+    with Admin(bootstrap_servers=source) as admin, Producer(bootstrap_servers=source) as producer:
+        admin.create_topics([NewTopic("kept", 1, 1, topic_configs={"retention.ms": "3600000"})])
+        time_ms = producer.send("kept", b"first").get().timestamp
+        producer.send("kept", b"second").get()
+        asyncio.run(back_up(tmp_path, ["kept"], bootstrap_servers=source))
+        if lacks_records:  # as after the restore of an earlier night's backup
+            admin.delete_topics(["kept"])
+            admin.create_topics([NewTopic("kept", 1, 1)])
+            with Producer(bootstrap_servers=source) as another:
+                another.send("kept", b"first", timestamp_ms=time_ms).get()
+        admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "kept", {"retention.ms": "7200000"})])
+        assert asyncio.run(restore(tmp_path, ["kept"], bootstrap_servers=source)).records == lacks_records
+        assert own_settings(admin, "kept") == {"retention.ms": "7200000"}
+        admin.delete_topics(["kept"])
+
+
+def test_a_topic_that_ends_with_a_transaction_holds_up_no_restore(source: str, tmp_path: Path) -> None:
+    with Admin(bootstrap_servers=source) as admin:
+        admin.create_topics([NewTopic("marked", 1, 1)])
+        with Producer(bootstrap_servers=source, transactional_id="marks") as producer, producer.transaction():
+            producer.send("marked", b"record")
+        while [each.offset for each in admin.list_offsets({("marked", 0): -1}).values() if each] != [2]:
+            time.sleep(0.01)
+        asyncio.run(back_up(tmp_path, ["marked"], bootstrap_servers=source))
+        with pytest.raises(KafkaConfigurationError, match="marked exists and has other records"):
+            asyncio.run(asyncio.wait_for(restore(tmp_path, ["marked"], bootstrap_servers=source), 20))
+        admin.delete_topics(["marked"])
