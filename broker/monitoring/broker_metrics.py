@@ -132,7 +132,9 @@ class BrokerMetrics:
 
     def _end_offset_of(self, name: TopicPartition) -> Offset | None:
         partition = self._partitions.get(*name)
-        return self._remote_offsets.get(name) if partition is None else partition.high_watermark
+        if partition is None or not partition.in_isr:  # a replica that is not in sync may be far behind
+            return self._remote_offsets.get(name)
+        return partition.high_watermark
 
 
 def _camel_case(name: str) -> str:

@@ -1,4 +1,4 @@
-"""High watermarks of partitions of which this broker has no replica, for the lag of the groups that it coordinates.
+"""High watermarks of partitions of which this broker has no replica in sync, for the lag of its groups.
 
 Whoever scrapes must not wait for other brokers. So each scrape gets what was known before it, and has it renewed for
 the next one.
