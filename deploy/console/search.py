@@ -14,6 +14,8 @@ from .records.contents import Contents, ShownRecord
 
 BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
+NEWEST_MAX: Final = 100_000
+"""Of each partition: the records in which a search among the newest looks for a text."""
 _POLL_MS: Final = 500
 _RECORDS_A_POLL: Final = 500
 
@@ -37,7 +39,8 @@ class Scanned:
 
     records: int = 0
     size_bytes: int = 0
-    is_complete: bool = False  # it has read everything that was there when it began
+    is_complete: bool = False  # it has read everything up to the end that was there when it began
+    leaves_out_older: bool = False  # it wants the newest, and there are more: before those it has read, or found
 
 
 async def search(
@@ -50,7 +53,8 @@ async def search(
     async with AsyncConsumer(**settings) as consumer:
         partitions = await _partitions(consumer, query)
         ends = await consumer.end_offsets(partitions)
-        await _seek(consumer, query, partitions, ends)
+        has_skipped = await _seek(consumer, query, partitions, ends)
+        scanned.leaves_out_older = has_skipped and query.start == "newest"
         left = {each for each in partitions if await consumer.position(each) < ends[each]}
         text, found = query.text.lower(), 0
         newest: list[tuple[int, int, int, ShownRecord]] = []  # a heap, the oldest first
@@ -69,6 +73,7 @@ async def search(
                     heappush(newest, (record.timestamp, record.offset, record.partition, record))
                     if len(newest) > query.limit:
                         heappop(newest)
+                        scanned.leaves_out_older = True
                     continue
                 yield record
                 found += 1
@@ -109,9 +114,10 @@ async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartit
 
 async def _seek(
     consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition], ends: Mapping[TopicPartition, int]
-) -> None:
+) -> bool:
+    """Returns whether there are records before the place in any partition."""
     starts = await consumer.beginning_offsets(partitions)
-    by_time = {}
+    by_time, has_skipped = {}, False
     if query.start == "time":
         by_time = await consumer.offsets_for_times(dict.fromkeys(partitions, query.at))
     for partition in partitions:
@@ -124,10 +130,12 @@ async def _seek(
             found = by_time.get(partition)
             offset = end if found is None else found.offset
         elif query.start == "newest":  # a text may be anywhere, so then more is read
-            offset = end - (query.limit if not query.text else 100_000)
+            offset = end - (query.limit if not query.text else NEWEST_MAX)
         else:
             offset = end
         consumer.seek(partition, min(max(offset, first), end))
+        has_skipped |= min(offset, end) > first
+    return has_skipped
 
 
 def as_dict(record: ShownRecord) -> dict[str, Any]:

@@ -76,7 +76,12 @@ def render(request: Request, template: str, status: int = 200, **values: Any) ->
         notice=Notice("") if visit is None else visit.take_notice(),
         **values,
     )
-    return HTMLResponse(text, status)
+    return HTMLResponse(encoded(text), status)
+
+
+def encoded(text: str) -> bytes:
+    """UTF-8. JSON in a record can have half of a character, which is then shown as it is written there."""
+    return text.encode("utf-8", "backslashreplace")
 
 
 REFUSALS: Final = (ClusterAuthorizationFailedError, GroupAuthorizationFailedError, TopicAuthorizationFailedError)

@@ -12,7 +12,9 @@ from html import unescape
 import httpx
 import pytest
 from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
+from klamm.deploy.console import search
 from klamm.deploy.console.app import make_app
+from klamm.deploy.console.pages import messages
 from klamm.deploy.console.records.contents import Contents
 from klamm.deploy.console.records.masks import Mask
 from klamm.deploy.console.records.settings import ConsoleSettings
@@ -250,3 +252,56 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_rights() -> None:
             await visitors.close()
 
         asyncio.run(main())
+
+
+def test_a_search_or_an_export_that_leaves_records_out_says_so(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(client: httpx.AsyncClient) -> None:
+        async def said() -> list[bool]:
+            page = await client.get("/topics/orders/messages", params={"text": "not there"})
+            files = [await client.get(f"/topics/orders/messages.{kind}?start=oldest") for kind in ("csv", "json")]
+            return ["Older records" in page.text, *("incomplete" in file.text.splitlines()[-1] for file in files)]
+
+        assert await said() == [False, False, False]
+        monkeypatch.setattr(search, "NEWEST_MAX", 1)
+        monkeypatch.setattr(messages, "_EXPORTED_MAX", 3)
+        assert await said() == [True, True, True]
+
+    visit(cluster, test)
+
+
+def test_mistakes_in_the_address_of_a_stream_are_told(cluster: LocalCluster) -> None:
+    async def test(client: httpx.AsyncClient) -> None:
+        for stream in (".csv", ".json", "/live"):
+            for query, words in (("start=time&at=x", "time"), ("partition=9", "has no partition 9")):
+                refused = await client.get(f"/topics/orders/messages{stream}?{query}")
+                assert refused.status_code == 400 and words in refused.text
+
+    visit(cluster, test)
+
+
+def test_no_record_breaks_a_page(cluster: LocalCluster) -> None:
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("odd", 1, 1, topic_configs={"message.timestamp.after.max.ms": str(2**62)})])
+    with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        producer.send("odd", rb'{"email": "a@b", "half": "\ud83d", "huge": 1e999}', timestamp_ms=2**51).get()
+
+    async def test(client: httpx.AsyncClient) -> None:
+        for kind in ("", ".csv", ".json"):
+            shown = await client.get(f"/topics/odd/messages{kind}")
+            assert all(part in shown.text for part in (r"\ud83d", "1e999", str(2**51))) and "a@b" not in shown.text
+
+    visit(cluster, test, ConsoleSettings(masks=(Mask("odd", frozenset({"email"})),)))
+
+
+def test_a_group_may_have_a_slash_in_its_name(cluster: LocalCluster) -> None:
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.alter_consumer_group_offsets("team/delete", {("orders", 0): 0})
+
+    async def test(client: httpx.AsyncClient) -> None:
+        page = "/groups/team%2Fdelete"
+        assert page in (await client.get("/groups")).text
+        assert "was deleted" in await post(client, page, f"{page}/delete", confirmation="team/delete", next="/groups")
+
+    visit(cluster, test)

@@ -145,7 +145,7 @@ async def _delete(request: Request, form: FormData) -> str:
     return f"The group {group_id} was deleted."
 
 
-_GROUP = "/groups/{group}"
+_GROUP = "/groups/{group:path}"  # a name may have slashes
 ROUTES = [
     Route("/groups", hurried(listing)),
     Route(_GROUP, hurried(group_page)),

@@ -5,12 +5,14 @@ from __future__ import annotations
 import csv
 import io
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from starlette.datastructures import FormData, QueryParams
+from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
@@ -19,15 +21,16 @@ from ....client import AsyncProducer
 from ....proto.errors import KafkaError
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, as_dict, search, tail
-from ..site import OFFSETS_MS_MAX, change, render, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, change, encoded, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
+_INCOMPLETE: Final = "incomplete"
 _LATEST: Final = -1
 _STARTS: Final = ("newest", "oldest", "offset", "time")
 
 
-def _query(topic: str, given: QueryParams, limit_max: int) -> Query:
+def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
     """:raises ValueError: a field has something else than a number"""
     partition, at, limit = (given.get(name, "").strip() for name in ("partition", "at", "limit"))
     start = given.get("start", _STARTS[0])
@@ -84,49 +87,79 @@ async def page(request: Request) -> Response:
 
 
 def _time(timestamp_ms: int) -> str:
-    return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(sep=" ", timespec="milliseconds")[:-6]
+    try:
+        return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(sep=" ", timespec="milliseconds")[:-6]
+    except (ValueError, OverflowError, OSError):  # producers can say any time, for example one in microseconds
+        return str(timestamp_ms)
+
+
+async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
+    """For a response that is streamed: once it has begun, it cannot become a page with an error."""
+    (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
+    try:
+        query = _query(topic.name, given, limit_max)
+    except ValueError as error:
+        raise HTTPException(400, str(error)) from None
+    if query.partition is not None and query.partition >= len(topic.partitions):
+        raise HTTPException(400, f"{topic.name} has no partition {query.partition}")
+    return replace(query, without=await _unreadable(request))
 
 
 async def live(request: Request) -> Response:
     """Server-sent events, one for each new record."""
-    query, desk = _query(request.path_params["topic"], request.query_params, _SHOWN_MAX), visit_of(request).desk
-    query = replace(query, without=await _unreadable(request))
+    query, desk = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).desk
 
     async def lines() -> AsyncIterator[str]:
         yield ": connected\n\n"
-        async for record in tail(desk.settings, query, desk.contents):
-            told = {"time": _time(record.timestamp), **asdict(record)}
-            yield f"data: {json.dumps(told)}\n\n"
+        with suppress(KafkaError):  # the browser connects again, and hears of it then
+            async for record in tail(desk.settings, query, desk.contents):
+                told = {"time": _time(record.timestamp), **asdict(record)}
+                yield f"data: {json.dumps(told)}\n\n"
 
     return StreamingResponse(lines(), media_type="text/event-stream")
 
 
 async def export(request: Request) -> Response:
-    """The records that a search finds, as a file."""
-    topic, kind = request.path_params["topic"], request.path_params["kind"]
-    query = _query(topic, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)  # type: ignore[arg-type]
-    desk, query = visit_of(request).desk, replace(query, without=await _unreadable(request))
-    found = search(desk.settings, query, Scanned(), desk.contents)
+    """The records that a search finds, as a file. If any may be missing, its last line says why."""
+    kind, desk = request.path_params["kind"], visit_of(request).desk
+    query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
+
+    async def found() -> AsyncIterator[ShownRecord | str]:
+        scanned = Scanned()
+        try:
+            async for record in search(desk.settings, query, scanned, desk.contents):
+                yield record
+        except (KafkaError, ValueError) as error:
+            yield str(error)
+            return
+        if not scanned.is_complete or scanned.leaves_out_older:
+            yield "a file has only so many records; export the others from an offset or a time, or use klamm consume"
+        elif query.without and query.partition in (None, *query.without):
+            yield f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}"
+
     return StreamingResponse(
-        _csv(found) if kind == "csv" else _json(found),
+        _csv(found()) if kind == "csv" else _json(found()),
         media_type="text/csv" if kind == "csv" else "application/x-ndjson",
-        headers={"Content-Disposition": f'attachment; filename="{topic}.{kind}"'},
+        headers={"Content-Disposition": f'attachment; filename="{query.topic}.{kind}"'},
     )
 
 
-async def _json(records: AsyncIterator[ShownRecord]) -> AsyncIterator[str]:
+async def _json(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[str]:
     async for record in records:
-        yield json.dumps(as_dict(record)) + "\n"
+        yield json.dumps({_INCOMPLETE: record} if isinstance(record, str) else as_dict(record)) + "\n"
 
 
-async def _csv(records: AsyncIterator[ShownRecord]) -> AsyncIterator[str]:
-    def line(*cells: object) -> str:
+async def _csv(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[bytes]:
+    def line(*cells: object) -> bytes:
         text = io.StringIO()
         csv.writer(text).writerow([_harmless(str(cell)) for cell in cells])
-        return text.getvalue()
+        return encoded(text.getvalue())
 
     yield line("partition", "offset", "timestamp", "key", "value")
     async for record in records:
+        if isinstance(record, str):
+            yield line("", "", "", _INCOMPLETE, record)
+            continue
         key, value = ("" if each is None else each.text for each in (record.key, record.value))
         yield line(record.partition, record.offset, record.timestamp, key, value)
 

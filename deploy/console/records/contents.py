@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -32,7 +33,7 @@ class Content:
         """JSON if it is an object or a list, else the text."""
         if self.text.lstrip()[:1] in ("{", "["):
             try:
-                return json.loads(self.text, parse_constant=str)
+                return json.loads(self.text, parse_constant=str, parse_float=_number)
             except (ValueError, RecursionError):
                 pass
         return self.text
@@ -110,6 +111,11 @@ class Contents:
             assert plain is not None
             found[place] = Content(each.text or plain.text, used.name, each.problem)
         return found
+
+
+def _number(text: str) -> float | str:
+    """JSON has no infinity, so a number that is too large stays text."""
+    return number if math.isfinite(number := float(text)) else text
 
 
 def _masked(content: Content | None, fields: frozenset[str]) -> Content | None:
