@@ -54,9 +54,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StandingCluste
         StandingCluster.load(cluster.layout.folder).processes.kill_all()  # the console may have started some of them
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def address(cluster: StandingCluster) -> Iterator[str]:
-    """Where the console is, with the token."""
+    """Where the console is, with the token. Each test has its own, or it could find the events of earlier ones."""
     folder = cluster.layout.folder.parent
     with subprocess.Popen([KLAMM, "console", "--port", "0"], cwd=folder, stdout=subprocess.PIPE, text=True) as console:
         assert console.stdout is not None
@@ -90,7 +90,7 @@ def page(browser: Browser, address: str) -> Iterator[Page]:
 
 
 def picture(page: Page, name: str) -> None:
-    """Of the live page it shows the newest events, too, but not those of all earlier tests."""
+    """Of the live page it shows the newest events, too."""
     if PICTURES:
         path, height = Path(PICTURES) / f"console-{name}.png", 1250 if name in ("live", "cut-off") else WIDE["height"]
         clip = {"x": 0, "y": 0, "width": WIDE["width"], "height": height}
@@ -150,17 +150,39 @@ def test_a_paused_node_is_noticed_and_goes_on(page: Page) -> None:
     for number in (1, 2, 3):
         page.get_by_role("button", name=f"Pause Node {number}").click()
         expect(page.get_by_text(f"node-{number} is paused")).to_be_visible()
-        expect(page.get_by_text(re.compile(f"(Broker|Node) {number} was (fenced|paused)")).first).to_be_visible()
+        expect(page.get_by_text(f"Node {number} was paused").first).to_be_visible()
+        expect(page.locator(f"#partitions td:nth-child({number + 1})").get_by_text("not in sync").first).to_be_visible()
         page.get_by_role("button", name=f"Resume Node {number}").click()
+        expect(page.get_by_text(f"Node {number} runs").first).to_be_visible()
         expect(page.locator("article", has_text=f"Node {number}").get_by_text("leads")).to_be_visible()
+        expect(page.locator("#partitions").get_by_text("not in sync")).to_have_count(0)
+
+
+def test_links_and_buttons_stay_while_the_numbers_move(page: Page) -> None:
+    """Otherwise the focus would be lost several times a second, and clicks too."""
+    page.get_by_role("button", name="Start a producer").click()
+    expect(page.get_by_text(re.compile(r"[1-9]\d* records acknowledged"))).to_be_visible()
+    link, button = page.get_by_role("link", name="Leader epoch"), page.get_by_role("button", name="Kill Node 1")
+    row = page.locator("#partitions tr", has_text="console-demo-0")
+    expect(row).to_be_visible()  # the new topic changes what the nodes lead
+    link.focus()
+    first_button = button.element_handle()
+    for _ in range(2):
+        expect(row).not_to_have_text(row.text_content() or "")
+    assert link.evaluate("link => link === document.activeElement")
+    assert first_button.evaluate("button => button.isConnected")
+    page.get_by_role("button", name="Stop the producer").click()
 
 
 def test_a_cluster_without_any_node_can_be_brought_back(page: Page) -> None:
     numbers = (1, 2, 3)
     for number in numbers:
         page.get_by_role("button", name=f"Kill Node {number}").click()
+    expect(page.locator("#partitions").get_by_text("leads, but down").first).to_be_visible()
+    expect(page.locator("#problem")).to_contain_text("The cluster does not answer")
     for number in numbers:
         page.get_by_role("button", name=f"Start Node {number}").click()
+    expect(page.locator("#problem")).to_be_hidden()  # until then, the page shows what it saw last
     for number in numbers:
         expect(page.locator("article", has_text=f"Node {number}").get_by_text("leads")).to_be_visible()
     expect(page.locator("#partitions").get_by_text("not in sync")).to_have_count(0)

@@ -21,32 +21,41 @@ function update(parent, key, made) {
   parent.append(made);
 }
 
+// What has not changed must stay: a link or a button that is replaced loses the focus, and a click that has begun.
+function replaceIfChanged(parent, children) {
+  const said = children.map((child) => child.textContent).join("\n");
+  if (said === parent.dataset.said) return false;
+  parent.dataset.said = said;
+  parent.replaceChildren(...children);
+  return true;
+}
+
 // --- nodes ---
 
 function drawNodes(view, processes) {
   const focused = document.activeElement?.closest?.("[data-node]")?.dataset.node;
   const action = document.activeElement?.dataset.action;
-  nodes.replaceChildren();
+  const boxes = [];
   const known = (role) => Object.keys(processes).filter((name) => name.startsWith(role)).map((name) => Number(name.split("-")[1]));
   const controllers = new Set([...Object.keys(view?.controllers ?? {}).map(Number), ...known("controller-")]);
   const brokers = new Map(known("broker-").map((id) => [id, { broker_id: id, leads: 0 }]));
   for (const broker of view?.brokers ?? []) brokers.set(broker.broker_id, broker);
   const combined = view?.combined ?? [];
-  const roleOf = (id) => (id === view?.controller_id ? `is the active one, term ${view.controller_epoch}` : "follows");
+  const roleOf = (id) => (id === view?.controller_id ? `is the active one, term ${view.controller_epoch}` : "stands by");
   for (const id of controllers) {
     const state = processes[`controller-${id}`] ?? view.controllers[id];
-    if (!combined.includes(id)) drawNode(`controller-${id}`, `Controller ${id}`, [roleOf(id)], state);
+    if (!combined.includes(id)) boxes.push(drawNode(`controller-${id}`, `Controller ${id}`, [roleOf(id)], state));
   }
   for (const [id, broker] of brokers) {
     const state = processes[`broker-${id}`] ?? (broker.fenced ? "unreachable" : "running");
     const isCombined = combined.includes(id);
-    let roles = [broker.fenced ? "is fenced: serves nobody" : `leads ${count(broker.leads, "partition")}`];
+    let roles = [broker.fenced ? "is fenced: it may not serve yet" : `leads ${count(broker.leads, "partition")}`];
     if (isCombined) roles = [`Broker ${id} ${roles[0]}`, `Controller ${id} ${roleOf(id)}`];
     const stale = (view?.partitions ?? []).filter((each) => each.stale_leaders.includes(id)).length;
     if (state === "cut off") roles = stale ? [`still believes that it leads ${count(stale, "partition")}`] : [];
-    drawNode(`broker-${id}`, isCombined ? `Node ${id}` : `Broker ${id}`, roles, state);
+    boxes.push(drawNode(`broker-${id}`, isCombined ? `Node ${id}` : `Broker ${id}`, roles, state));
   }
-  if (focused) {
+  if (replaceIfChanged(nodes, boxes) && focused) {
     // A button that is gone must not hand its focus to that of another node.
     const box = document.querySelector(`[data-node="${focused}"]`);
     (box?.querySelector(`[data-action="${action}"]`) ?? box)?.focus();
@@ -87,7 +96,7 @@ function drawNode(name, title, roles, state) {
     }
     box.append(buttons);
   }
-  nodes.append(box);
+  return box;
 }
 
 async function act(node, action, button) {
@@ -100,6 +109,7 @@ async function act(node, action, button) {
     body: new URLSearchParams(form),
     headers: { Accept: "application/json" },
   });
+  button.removeAttribute("aria-disabled");
   const notice = answer.ok ? await answer.json() : { text: "The console has refused this. Load the page again.", is_error: true };
   find("notice").textContent = notice.text;
   find("notice").classList.toggle("bad", notice.is_error);
@@ -108,7 +118,7 @@ async function act(node, action, button) {
 
 // --- partitions ---
 
-function drawPartitions(view) {
+function drawPartitions(view, processes) {
   const table = find("partitions");
   const head = element("tr");
   const brokers = view.brokers.map((each) => [`Broker ${each.broker_id}`]);
@@ -128,22 +138,19 @@ function drawPartitions(view) {
     const title = element("th", name);
     title.scope = "row";
     row.append(title);
-    for (const broker of view.brokers) row.append(replica(partition, name, broker.broker_id));
+    for (const broker of view.brokers) row.append(replica(partition, name, broker.broker_id, processes[`broker-${broker.broker_id}`]));
     update(row, `${name} epoch`, element("td", String(partition.leader_epoch), "number"));
     row.append(element("td", partition.high_watermark ?? "?", "number"));
     return row;
   });
-  const header = element("thead");
-  header.append(head);
-  const body = element("tbody");
-  body.append(...rows);
-  table.replaceChildren(header, body);
+  replaceIfChanged(table.tHead, [head]);
+  table.tBodies[0].replaceChildren(...rows);
   find("empty").hidden = rows.length > 0;
   find("left-out").hidden = view.left_out === 0;
   find("left-out").textContent = `${count(view.left_out, "more partition")} are not shown. Those with problems come first.`;
 }
 
-function replica(partition, name, broker) {
+function replica(partition, name, broker, process = "running") {
   const cell = element("td");
   if (!partition.replicas.includes(broker)) return cell;
   const leads = partition.leader === broker;
@@ -151,11 +158,13 @@ function replica(partition, name, broker) {
   const isInSync = partition.isr.includes(broker);
   const end = partition.log_ends[broker];
   const behind = end === undefined || partition.leader === null ? undefined : (partition.log_ends[partition.leader] ?? end) - end;
-  const role = leads ? "leads" : believes ? "believes it leads" : isInSync ? "in sync" : "not in sync";
+  let role = leads ? "leads" : believes ? "believes it leads" : isInSync ? "in sync" : "not in sync";
+  const isMissed = isInSync && process !== "running"; // the controllers have not noticed it yet
+  if (isMissed) role += `, but ${process}`;
   // An old leader may have taken records that nobody copies.
   const difference = behind > 0 && !isInSync ? ` −${behind}` : behind < 0 && believes ? ` +${-behind}` : "";
   const place = difference || (end === undefined ? "" : ` ${end}`);
-  const shown = element("span", role, `replica ${leads ? "leader" : isInSync && !believes ? "in-sync" : "behind"}`);
+  const shown = element("span", role, `replica ${isMissed || !isInSync ? "behind" : leads ? "leader" : "in-sync"}`);
   if (before.get(`${name} ${broker}`) !== undefined && before.get(`${name} ${broker}`) !== role) cell.classList.add("changed");
   before.set(`${name} ${broker}`, role);
   shown.append(element("small", place));
@@ -171,29 +180,26 @@ function addMoments(told) {
   const list = find("events");
   const added = told.filter((each) => each.number > (moments.at(-1)?.number ?? 0)); // a new connection tells all again
   for (const moment of added) {
-    moments.push({ number: moment.number, time_ms: moment.time_ms, title: moment.events.at(-1).title });
-    moment.events.forEach((event, place) => {
+    moments.push({ number: moment.number, time_ms: moment.time_ms, title: moment.events.map((each) => each.title).join("; ") });
+    for (const event of moment.events) {
       const item = element("li", "", event.kind);
       const time = element("time", clock(moment.time_ms));
       time.dateTime = new Date(moment.time_ms).toISOString();
       item.append(time, " ", element("strong", event.title), " ");
-      if (place === moment.events.length - 1) {
-        // Events of one moment have the same picture.
-        const look = element("button", "Look");
-        look.setAttribute("aria-label", `Look at the cluster after: ${event.title}`);
-        look.addEventListener("click", () => goTo(moments.findIndex((each) => each.number === moment.number)));
-        item.append(look);
-      }
+      const look = element("button", "Look"); // events of one moment have the same picture
+      look.setAttribute("aria-label", `Look at the cluster after: ${event.title}`);
+      look.addEventListener("click", () => goTo(moments.findIndex((each) => each.number === moment.number)));
+      item.append(look);
       const why = element("p", `${event.why} `);
       const links = [["More", event.lesson], ...(event.rule === null ? [] : [[`Rule ${event.rule}`, `rule-${event.rule}`]])];
       for (const [text, place] of links) {
         const link = element("a", text);
         link.href = `/learn#${place}`;
-        why.append(link, " ");
+        why.append(text === "More" ? "" : " · ", link);
       }
       item.append(why);
       list.prepend(item);
-    });
+    }
   }
   if (added.length) find("quiet").hidden = true;
 }
@@ -206,6 +212,8 @@ async function goTo(place) {
   if (!answer?.ok) return;
   past = place;
   document.body.classList.add("past");
+  document.querySelector("h1").textContent = "The cluster, as it was";
+  find("notice").hidden = true;
   find("moment").hidden = false;
   find("moment-time").textContent = clock(moment.time_ms);
   find("moment-title").textContent = moment.title;
@@ -223,6 +231,7 @@ find("later").addEventListener("click", () => goTo(past + 1));
 find("now").addEventListener("click", () => {
   past = null;
   document.body.classList.remove("past");
+  document.querySelector("h1").textContent = "The cluster, live";
   find("moment").hidden = true;
   if (last?.view) draw(last.view, last.processes);
   document.querySelector(".scroll").focus();
@@ -234,7 +243,7 @@ function draw(view, processes = {}) {
   for (const broker of view.brokers) if (broker.process) seen[`broker-${broker.broker_id}`] = broker.process;
   for (const [id, state] of Object.entries(view.controllers)) seen[`controller-${id}`] = state;
   drawNodes(view, { ...seen, ...processes });
-  drawPartitions(view);
+  drawPartitions(view, { ...seen, ...processes });
 }
 
 function drawLoad(load, view, processes) {
@@ -254,11 +263,13 @@ function drawLoad(load, view, processes) {
   }
   if (stale.length && load.acked - load.consumed > 20) {
     const names = stale.map((each) => `${each.topic}-${each.partition}`).join(", ");
-    waits += ` The consumer still reads ${names} from the old leader, which gets no new records. It will get them later.`;
+    waits +=
+      ` The consumer still reads ${names} from the old leader, which has no new records. Nothing is lost: the consumer` +
+      " goes on when you reconnect that broker, or when it next asks who leads, which clients do every 5 minutes.";
   }
   place.textContent =
     `${load.acked} records acknowledged, ${load.consumed} consumed, ${load.failed} failed. ` +
-    `Longest wait: ${load.longest_wait_ms} ms.${waits}`;
+    `Slowest so far: ${load.longest_wait_ms} ms.${waits}`;
 }
 
 const stream = new EventSource("/live/stream");

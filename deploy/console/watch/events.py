@@ -145,7 +145,8 @@ def _unfenced(broker: BrokerView) -> Event:
     return Event(
         "good",
         f"Broker {broker.broker_id} serves again",
-        "It knows the newest metadata, so the active controller lets it take part again. First it only follows.",
+        "It knows what the controllers have decided, so they let it take part again. It follows other leaders for "
+        "now, and gets its own partitions back within minutes.",
         "fencing",
         20,
     )
@@ -236,8 +237,8 @@ def _new_leader(how: str, was: object, leader: object, partitions: list[Partitio
     return Event(
         "good",
         f"{names}: broker {leader} leads now" + ("" if was is None else f" instead of broker {was}"),
-        f"It was in sync, so it has every acknowledged record. The leader epoch went up to {epoch}: whatever an old "
-        "leader still says under a lower epoch is ignored.",
+        f"Broker {leader} was in sync, so it has every acknowledged record. The leader epoch went up to {epoch}: other "
+        "brokers ignore whatever an old leader still says under a lower epoch.",
         "epoch",
         1,
     )
@@ -257,8 +258,8 @@ def _left_isr(brokers: object, partitions: list[PartitionView]) -> Event:
     return Event(
         "bad",
         f"{names_of(partitions)}: {who} left the ISR",
-        "The in-sync replicas (ISR) are those that have everything. The leader no longer waits for it before it "
-        "acknowledges records. So producers can go on, as long as enough replicas are left (min.insync.replicas).",
+        f"The leader acknowledges a record when all in-sync replicas (ISR) have it, and now no longer waits for {who}. "
+        "So producers can go on, as long as enough replicas are left (min.insync.replicas).",
         "isr",
         9,
     )
@@ -269,7 +270,7 @@ def _joined_isr(brokers: object, partitions: list[PartitionView]) -> Event:
     return Event(
         "good",
         f"{names_of(partitions)}: {who} joined the ISR",
-        "It has caught up with the leader. From now on, a record is acknowledged only when it has that one, too.",
+        f"Nothing is missing there any more. From now on, the leader waits for {who} before it acknowledges a record.",
         "isr",
         8,
     )

@@ -105,12 +105,21 @@ class Watcher:
             await asyncio.sleep(IDLE_INTERVAL_S if is_idle else INTERVAL_S)
 
     async def changes(self) -> AsyncIterator[None]:
-        """Yields after each look at the cluster, as long as somebody watches."""
+        """Yields after each look at the cluster, and while one waits for a node that hangs."""
         while True:
             self._visited_s = time.monotonic()
             yield
-            async with self._seen:
-                await self._seen.wait()
+            try:
+                async with asyncio.timeout(2 * INTERVAL_S), self._seen:
+                    await self._seen.wait()
+            except TimeoutError:
+                self._take_processes()
+
+    def _take_processes(self) -> None:
+        """Tells of a node that has failed at once, and not only together with all that follows from it."""
+        if self._whole is not None and self.view is not None:
+            processes = self._nodes.processes()
+            self._take(_Seen(_with_processes(self._whole, processes), _with_processes(self.view, processes)))
 
     async def without_leader(self) -> Set[Name]:
         """The partitions that have no leader now, so that nobody can say where their logs end.
@@ -132,12 +141,12 @@ class Watcher:
 
     async def _look(self) -> _Seen:
         cluster = await self._metadata(self._nodes.processes())
-        processes = self._nodes.processes()  # again, or a node could be fenced before it is seen to be down
         shown = most_urgent(self._partitions, PARTITIONS_MAX)
         left_out = len(self._partitions) - len(shown)
         high_watermarks = await self._high_watermarks(shown)
         # A broker says it of all its partitions. If they are many, that would keep it from its work.
         replicas = {} if left_out else await self._nodes.replicas()
+        processes = self._nodes.processes()  # again, or a node could be fenced before it is seen to be down
         leads = Counter(partition.leader for partition in self._partitions)
         whole = ClusterView(
             time_ms=round(time.time() * 1000),
@@ -232,6 +241,15 @@ def _partition(info: PartitionInfo) -> PartitionView:
     )
 
 
+def _with_processes(view: ClusterView, processes: Mapping[str, str]) -> ClusterView:
+    return replace(
+        view,
+        time_ms=round(time.time() * 1000),
+        brokers=tuple(replace(each, process=processes.get(f"broker-{each.broker_id}")) for each in view.brokers),
+        controllers={each: processes.get(f"controller-{each}", state) for each, state in view.controllers.items()},
+    )
+
+
 def _with_offsets(
     partition: PartitionView, high_watermarks: Mapping[Any, int], replicas: Mapping[int, Replicas]
 ) -> PartitionView:
@@ -241,7 +259,10 @@ def _with_offsets(
         high_watermark=high_watermarks.get(name),
         log_ends={broker_id: each.log_ends[name] for broker_id, each in replicas.items() if name in each.log_ends},
         stale_leaders=tuple(
-            broker_id for broker_id, each in replicas.items() if name in each.led and broker_id != partition.leader
+            broker_id
+            for broker_id, each in replicas.items()
+            # One that is in sync may have become the leader since the metadata was read.
+            if name in each.led and broker_id not in (partition.leader, *partition.isr)
         ),
     )
 
