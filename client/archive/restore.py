@@ -5,21 +5,27 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
 from ...proto.access_control import (
     is_address,
 )
-from ...proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, KafkaTimeoutError, error_for
-from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
+from ...proto.errors import (
+    ErrorCode,
+    IllegalStateError,
+    KafkaConfigurationError,
+    KafkaError,
+    KafkaTimeoutError,
+    error_for,
+)
+from ...proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
 from ..admin import AsyncAdmin
 from ..async_consumer import AsyncConsumer
 from ..config import REQUEST_SIZE_MAX
 from ..producer import AsyncProducer
 from ..security_admin import StoredCredential
-from ..structs import ConfigResource, ConfigResourceType, NewTopic, TopicInfo
+from ..structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
 from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
 
 _WHILE_RESTORING: Final = {
@@ -71,6 +77,7 @@ async def restore(
 
     :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
         would be changed has members; nothing was changed
+    :raises IllegalStateError: somebody else has written to a topic meanwhile
     """
     archive = Archive(folder)
     manifest, credentials = archive.read(), archive.read_credentials()
@@ -129,20 +136,19 @@ def _final(topic: ArchivedTopic) -> dict[str, str | None]:
 async def _prepare(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> dict[str, str | None]:
     """Makes a topic that exists take the records that it lacks. Returns the settings to change afterwards.
 
-    It gets those of the backup if it is empty, or if an interrupted restore has left it. Otherwise it keeps its own.
+    It gets those of the backup if it is empty, or if an interrupted restore has left it. Otherwise they are not
+    touched, not even for a while: after an interruption, nobody would know what they were.
     """
     resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
     entries = (await admin.describe_configs([resource]))[resource]
     own = {entry.name: entry.value for entry in entries if entry.source == "TOPIC"}
     if _WHILE_RESTORING.items() <= own.items():
         return _final(topic)
-    rests = (
-        islice(archive.partition(topic.folder, number).records(), count, None) for number, count in enumerate(done)
-    )
-    if all(next(rest, None) is None for rest in rests):
+    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    if any(done) or all(first is None for first in firsts):
         return {}
     await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, dict(_WHILE_RESTORING))])
-    return {name: own.get(name) for name in _WHILE_RESTORING} if any(done) else _final(topic)
+    return _final(topic)
 
 
 async def _done(
@@ -204,34 +210,40 @@ async def _write(
 ) -> list[int]:
     """Writes the records after the first `done`. Returns the offsets that all of them had, in order."""
     places: list[int] = []
-    sent: list[Awaitable[object]] = []
-    for record in records.records():
+    sent: dict[int, Awaitable[RecordMetadata]] = {}  # by the offset that each must get
+    for place, record in enumerate(records.records()):
         places.append(record.offset)
-        if len(places) > done:
-            sent.append(
-                await producer.send(
-                    partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
-                )
+        if place >= done:
+            sent[place] = await producer.send(
+                partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
             )
             restored.records += 1
-            if len(sent) >= _UNCONFIRMED_MAX:
+            if place == done or len(sent) >= _UNCONFIRMED_MAX:  # the first one shows whether `done` is right
                 await _confirm(producer, partition, sent)
     await _confirm(producer, partition, sent)
     return places
 
 
-async def _confirm(producer: AsyncProducer, partition: TopicPartition, sent: list[Awaitable[object]]) -> None:
-    """Looks at each record, and empties the list: later ones are written even if an earlier one was refused.
+async def _confirm(
+    producer: AsyncProducer, partition: TopicPartition, sent: dict[int, Awaitable[RecordMetadata]]
+) -> None:
+    """Looks at each record, and forgets them: later ones are written even if an earlier one was refused.
 
     :raises KafkaError: one was not written
+    :raises IllegalStateError: one is at another offset, so records may be doubled, and those of groups would be wrong
     """
     await producer.flush()
-    try:
-        for each in sent:
-            await each
-    except KafkaError as error:
-        advice = "run the command again, and delete the topic first if it then says so"
-        raise error_for(error.error_code, f"{partition} is not complete: {error}; {advice}") from error
+    for place, each in sent.items():
+        try:
+            offset = (await each).offset
+        except KafkaError as error:
+            advice = "run the command again, and delete the topic first if it then says so"
+            raise error_for(error.error_code, f"{partition} is not complete: {error}; {advice}") from error
+        if offset not in (place, NONE_ID):
+            raise IllegalStateError(
+                f"record {place} of {partition} has got the offset {offset}: a producer writes there, or records of an "
+                "interrupted restore were not committed yet; stop producers, delete the topic, and run this again"
+            )
     sent.clear()
 
 

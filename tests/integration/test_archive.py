@@ -43,6 +43,7 @@ from klamm.proto.access_control import (
 from klamm.proto.errors import (
     ClusterAuthorizationFailedError,
     CorruptRecordError,
+    IllegalStateError,
     KafkaError,
     SaslAuthenticationFailedError,
 )
@@ -456,3 +457,27 @@ def test_a_topic_that_ends_with_a_transaction_holds_up_no_restore(source: str, t
         with pytest.raises(KafkaConfigurationError, match="marked exists and has other records"):
             asyncio.run(asyncio.wait_for(restore(tmp_path, ["marked"], bootstrap_servers=source), 20))
         admin.delete_topics(["marked"])
+
+
+def test_records_that_land_elsewhere_than_counted_end_a_restore(
+    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A producer may write meanwhile. Or the leader has records of an interrupted restore that are not committed yet,
+    so that they could not be counted."""
+    with Admin(bootstrap_servers=source) as admin, Producer(bootstrap_servers=source) as producer:
+        admin.create_topics([NewTopic("shared", 1, 1)])
+        for number in range(10):
+            producer.send("shared", b"%d" % number).get()
+        asyncio.run(back_up(tmp_path, ["shared"], bootstrap_servers=source))
+        admin.delete_topics(["shared"])
+        write_one = restoring._write
+
+        async def write_after_another(*arguments: Any) -> list[int]:
+            await arguments[1].send_and_wait("shared", b"unseen")
+            return await write_one(*arguments)
+
+        monkeypatch.setattr(restoring, "_write", write_after_another)
+        with pytest.raises(IllegalStateError, match=r"record 0 of shared-0 has got the offset 1"):
+            asyncio.run(restore(tmp_path, ["shared"], bootstrap_servers=source))
+        assert [each.offset for each in admin.list_offsets({("shared", 0): -1}).values() if each] == [2]
+        admin.delete_topics(["shared"])
