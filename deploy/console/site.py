@@ -165,7 +165,9 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
                 raise HTTPException(403, "This form is too old. Go back, load the page again, and repeat your change.")
             try:
                 notice = Notice(await do(request, form))
-            except (KafkaError, DeployError, ValueError, KeyError) as error:
+            except KafkaError as error:  # a change can have many parts, and after a time-out nobody knows
+                notice = Notice(f"That has failed, at least in part: {error}", is_error=True)
+            except (DeployError, ValueError, KeyError) as error:
                 reason = str(error.args[0] if isinstance(error, KeyError) else error)
                 notice = Notice(f"Nothing was changed: {reason}", is_error=True)
             if "application/json" in request.headers.get("accept", ""):  # a script has sent it, and shows the notice

@@ -185,7 +185,7 @@ def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> None:
         assert "already exists" in await post(client, "/topics", "/topics", **create)
         page = "/topics/letters"
         assert "is now 5000" in await post(client, page, f"{page}/settings", setting="retention.ms", value="5000")
-        assert "Nothing was changed" in await post(client, page, f"{page}/settings", setting="retention.ms", value="x")
+        assert "has failed" in await post(client, page, f"{page}/settings", setting="retention.ms", value="x")
         assert "default again" in await post(client, page, f"{page}/settings", setting="retention.ms", reset="yes")
         assert "has 3 partitions" in await post(client, page, f"{page}/partitions", partitions="3")
         assert "moves to brokers 2, 3" in await post(client, page, f"{page}/moves", partition="0", brokers="2, 3")
@@ -236,7 +236,7 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_rights() -> None:
                 page = (await client.get("/topics")).text
                 assert user in page
                 denied = await post(client, "/topics", "/topics", name="x", partitions="1", replication_factor="1")
-                assert denied.startswith("Nothing was changed")
+                assert denied.startswith("That has failed, at least in part")
                 for page, shown in (
                     ("/topics/letters", "Partitions"),
                     ("/brokers", "127.0.0.1:"),
