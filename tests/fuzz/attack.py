@@ -16,6 +16,7 @@ import psutil
 from fuzz.plan import Leaves, Plan, Visit, Who
 from fuzz.target import Target
 from fuzz.visitor import REFUSED, Visitor
+from klamm.broker.coordination import keys
 from klamm.broker.kafka.table import APIS
 
 VISITS_AT_ONCE: Final = 100
@@ -179,6 +180,7 @@ class Attack:
         await asyncio.sleep(_EXPIRY_S)
         await self._target.neighbour.until_served()
         loop.tasks = [task for task in loop.tasks if not task.done()]  # the simulator keeps up to thousands of them
+        keys._cached_java_hash.cache_clear()  # it has a limit, which millions of requests do not reach
         gc.collect()
         resident_bytes = _PROCESS.memory_info().rss
         self._report.memory.append(Memory(self._report.frames, sys.getallocatedblocks(), resident_bytes))

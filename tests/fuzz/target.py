@@ -27,6 +27,7 @@ from klamm.broker.security import authorizer
 from klamm.broker.security.sasl.exchange import Login
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.scram_credential import ScramMechanism
+from klamm.controller.decisions import answers
 from klamm.proto.command_pb2 import (
     AlterScramCredentialsCommand,
     Command,
@@ -66,6 +67,8 @@ _BROKER: Final = {
 }
 _DECISIONS_MAX: Final = 2_000
 """What the broker remembers of who may do what. It is soon full, so that it cannot pass for a leak."""
+_ANSWERS_MAX: Final = 200
+"""The same for the answers that the controller remembers."""
 _BOTH: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",  # who is anonymous can only use gRPC
@@ -297,7 +300,11 @@ def under_attack(seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) 
                 await asyncio.sleep(1)
             return task.result()
 
-    with predictable_logins(), patch.object(authorizer, "DECISIONS_MAX", _DECISIONS_MAX):
+    with (
+        predictable_logins(),
+        patch.object(authorizer, "DECISIONS_MAX", _DECISIONS_MAX),
+        patch.object(answers, "ANSWERS_MAX", _ANSWERS_MAX),
+    ):
         return simulate(seed, main, controllers=1, brokers=1)
 
 
