@@ -7,6 +7,7 @@ import errno
 import fcntl
 import json
 import os
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
@@ -20,9 +21,9 @@ from ...proto.record_codec import DecodedRecord, build_batch, compression_number
 from ..security_admin import ClientQuota, StoredCredential
 from ..structs import ConsumerRecord
 
-VERSION: Final = 3
-_VERSIONS_READ: Final = (1, 2, 3)
-"""Version 1 had no quotas, and version 2 no folders of topics."""
+VERSION: Final = 4
+_VERSIONS_READ: Final = (1, 2, 3, 4)
+"""Version 1 had no quotas, version 2 no folders of topics, and version 3 did not tell whether they are complete."""
 MANIFEST: Final = "cluster.json"
 CREDENTIALS: Final = "credentials.json"
 _LOCK: Final = "lock"
@@ -44,6 +45,8 @@ class ArchivedTopic:
     """Those that differ from the cluster's defaults."""
     folder: str
     """The records are there, in `topics`. Usually it has the topic's name."""
+    is_complete: bool = True
+    """False if the last backup of it was interrupted, or had to leave a partition out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +200,15 @@ class ArchivedPartition:
                 last = header
             if last is not None:
                 return last.next_offset
+        return None
+
+    def last_record(self) -> DecodedRecord | None:
+        """None if there is none. :raises CorruptRecordError: a file is damaged"""
+        for path in reversed(self.files()):
+            for position, header in deque(_headers(path), maxlen=1):
+                with path.open("rb") as file:
+                    file.seek(position)
+                    return list(read_batch(file.read(header.size_bytes)))[-1]
         return None
 
     def records(self) -> Iterator[DecodedRecord]:

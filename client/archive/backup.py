@@ -15,6 +15,7 @@ from ...proto.errors import (
     ErrorCode,
     KafkaConfigurationError,
     KafkaError,
+    KafkaTimeoutError,
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import TopicPartition
@@ -24,6 +25,7 @@ from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
 
 _POLL_MS: Final = 1_000
+_COMPARE_MS: Final = 100
 _RECORDS_A_POLL: Final = 5_000
 _SILENT_S_MAX: Final = 30
 """After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
@@ -48,7 +50,7 @@ class Copied:
     skipped: list[str] = field(default_factory=list)
     """What could not be copied, and why. The next backup tries again."""
     renamed: dict[str, str] = field(default_factory=dict)
-    """Topics that were deleted and created again: the names under which the backup keeps the old ones."""
+    """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
 
 
 async def back_up(
@@ -76,6 +78,10 @@ async def back_up(
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
         chosen = [topic for topic in await admin.describe_topics(topics or None) if topics or not topic.is_internal]
+        cut_back, unchecked = await _compare(archive, before, consumer, chosen)
+        if before is not None:  # what was copied of these now counts as another topic of the same name
+            earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
+            before = replace(before, topics=earlier)
         copied = Copied(renamed=_created_again(before, chosen))
         before = _with_new_names(before, copied.renamed)
         try:
@@ -93,9 +99,12 @@ async def back_up(
                 archive.write_credentials(credentials)
             archive.write(manifest)  # before the records: a backup that is interrupted can be restored, and goes on
             folders = {topic.name: topic.folder for topic in manifest.topics}
+            complete = set()
             for topic in chosen:
-                already = copied.records
+                already, skipped = copied.records, len(copied.skipped)
                 try:
+                    if topic.name in unchecked:
+                        raise unchecked[topic.name]
                     await _copy(archive, folders[topic.name], admin, consumer, topic, copied)
                 except KafkaError as error:
                     await admin.check_connection()  # raises if the whole cluster is gone
@@ -104,8 +113,69 @@ async def back_up(
                 else:
                     copied.topics += 1
                     on_progress(f"{topic.name}: {copied.records - already} new records")
+                    if len(copied.skipped) == skipped:
+                        complete.add(topic.name)
+            finished = [replace(each, is_complete=True) if each.name in complete else each for each in manifest.topics]
+            archive.write(replace(manifest, topics=finished))
         copied.passwords = len({credential.user for credential in credentials})
         return copied
+
+
+async def _compare(
+    archive: Archive, before: Manifest | None, consumer: AsyncConsumer, topics: list[TopicInfo]
+) -> tuple[set[str], dict[str, KafkaError]]:
+    """The ids of the topics that no longer have what was copied of them last, and why others cannot be compared."""
+    folders = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
+    cut_back, unchecked = set(), {}
+    for topic in topics:
+        folder = folders.get(str(topic.topic_id))
+        try:
+            if folder is not None and await _was_cut_back(archive, folder, consumer, topic):
+                cut_back.add(str(topic.topic_id))
+        except KafkaError as error:
+            unchecked[topic.name] = error
+    return cut_back, unchecked
+
+
+async def _was_cut_back(archive: Archive, folder: str, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
+    """After an unclean election, new records get offsets that were copied already, and would be skipped.
+
+    A record that is simply gone says nothing: retention and compaction remove records, too.
+    """
+    lasts = {
+        TopicPartition(topic.name, each.partition): last
+        for each in topic.partitions
+        if each.leader is not None and (last := archive.partition(folder, each.partition).last_record()) is not None
+    }
+    if not lasts:
+        return False
+    partitions = list(lasts)
+    consumer.assign(partitions)
+    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    if any(ends[partition] <= last.offset for partition, last in lasts.items()):
+        return True
+    left = {partition for partition, last in lasts.items() if starts[partition] <= last.offset}
+    consumer.assign(list(left))
+    for partition in left:
+        consumer.seek(partition, lasts[partition].offset)
+    moved_s = monotonic()
+    while left:
+        for partition, (record, *_) in (await consumer.poll(_COMPARE_MS, 1)).items():
+            last = lasts[partition]
+            if record.offset == last.offset and _content(record) != _content(last):
+                return True
+        for partition in tuple(left):
+            if await consumer.position(partition) > lasts[partition].offset:
+                left.discard(partition)
+                consumer.pause(partition)
+                moved_s = monotonic()
+        if monotonic() - moved_s > _SILENT_S_MAX:
+            raise KafkaTimeoutError(f"a leader has sent nothing for {_SILENT_S_MAX} s")
+    return False
+
+
+def _content(record: Any) -> tuple[object, ...]:
+    return record.timestamp, record.key, record.value
 
 
 def _created_again(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
@@ -140,12 +210,14 @@ def _with_new_names(before: Manifest | None, names: Mapping[str, str]) -> Manife
 def _folders(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
     """Where the records of each topic are. Those of two topics that had the same name must not end up in one file."""
     known = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
-    taken = set(known.values())
-    return {
-        topic.name: known.get(str(topic.topic_id))
-        or (f"{topic.name[:_STEM_MAX]}.{topic.topic_id}" if topic.name in taken else topic.name)
-        for topic in topics
-    }
+    taken = set() if before is None else {topic.folder for topic in before.topics}
+
+    def new(topic: TopicInfo) -> str:
+        stem = f"{topic.name[:_STEM_MAX]}.{topic.topic_id}"
+        names = chain([topic.name, stem], (f"{stem}-{number}" for number in count(2)))
+        return next(name for name in names if name not in taken)
+
+    return {topic.name: known.get(str(topic.topic_id)) or new(topic) for topic in topics}
 
 
 def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
@@ -192,6 +264,7 @@ async def _describe(
                 len(topic.partitions[0].replicas),
                 _changed(described[resource], "TOPIC"),
                 folders[topic.name],
+                is_complete=False,
             )
             for topic, resource in zip(topics, resources, strict=True)
         ],
@@ -241,6 +314,7 @@ async def _copy(
         f"{topic.name}-{each.partition}: it has no leader" for each in topic.partitions if each.leader is None
     ]
     consumer.assign(partitions)
+    consumer.resume(*partitions)  # the comparison may have paused them
     starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
     files: dict[TopicPartition, ArchivedPartition] = {}
     for partition in partitions:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -40,6 +40,7 @@ _WHILE_RESTORING: Final = {
 """Otherwise old records would be refused, deleted again at once, or get the time of today."""
 _PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
 """A topic can have larger records than producers send by default."""
+_KEEP_RECORDS: Final = ("log.cleanup.policy", "log.retention.bytes", "log.retention.ms")
 _UNCONFIRMED_MAX: Final = 50_000
 _LOOKS: Final = 300
 _LOOK_MS: Final = 100
@@ -59,6 +60,7 @@ class Restored:
     quotas: int = 0
     passwords: int = 0  # of how many users
     users: list[str] = field(default_factory=list)  # who needs a new password
+    incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
 
 
 async def restore(
@@ -92,7 +94,14 @@ async def restore(
         done = {topic.name: await _done(archive, admin, consumer, topic, there.get(topic.name)) for topic in chosen}
         missing = {topic.name for topic in chosen} - there.keys()
         await _check_groups(admin, manifest, missing)
-        restored = Restored()
+        for topic in chosen:
+            if any(done[topic.name]):
+                await _check_times(archive, admin, topic, done[topic.name])
+        restored = Restored(incomplete=[topic.name for topic in chosen if not topic.is_complete])
+        if topics:
+            chosen = await _with_inherited(admin, manifest, chosen)
+        elif manifest.settings:  # before the topics, or a shorter retention could delete their old records at once
+            await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
         places: dict[TopicPartition, list[int]] = {}
         brokers = len((await admin.describe_cluster()).brokers)
         async with AsyncProducer(**settings | _PRODUCER) as producer:
@@ -121,6 +130,32 @@ async def restore(
             await _restore_rules(admin, manifest, restored)
             await _restore_users(admin, manifest, credentials, restored)
         return restored
+
+
+async def _with_inherited(admin: AsyncAdmin, manifest: Manifest, topics: list[ArchivedTopic]) -> list[ArchivedTopic]:
+    """Single topics come without the cluster-wide defaults. They get those as their own that keep records, if this
+    cluster has others."""
+    everywhere = ConfigResource(ConfigResourceType.BROKER, "")
+    here = {entry.name: entry.value for entry in (await admin.describe_configs([everywhere]))[everywhere]}
+    inherited = {
+        name.removeprefix("log."): value
+        for name, value in manifest.settings.items()
+        if name in _KEEP_RECORDS and here.get(name) != value
+    }
+    return [replace(topic, settings={**inherited, **topic.settings}) for topic in topics]
+
+
+async def _check_times(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> None:
+    """:raises KafkaConfigurationError: the topic lacks records, and would not keep their times"""
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    if settings.get("message.timestamp.type") == "LogAppendTime" and any(
+        sum(1 for _ in archive.partition(topic.folder, number).records()) > count for number, count in enumerate(done)
+    ):
+        raise KafkaConfigurationError(
+            f"the topic {topic.name} has a part of the records, and would give the others the time of today "
+            "(LogAppendTime); delete it first, or leave it out"
+        )
 
 
 def _new(topic: ArchivedTopic, replication_factor: int) -> NewTopic:
@@ -285,8 +320,6 @@ async def _restore_groups(
 
 
 async def _restore_rules(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
-    if manifest.settings:
-        await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
     if manifest.acls:
         await _restore_acls(admin, manifest, restored)
     # Older clusters took quotas for names of hosts. They never applied, and are refused now.

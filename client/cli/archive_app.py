@@ -47,7 +47,7 @@ def backup(
     if copied.may_lack_topics:
         say("The cluster has ACLs. Topics and groups that this user may not describe are not in the backup.")
     for topic, earlier in copied.renamed.items():
-        say(f"{topic} was deleted and created again. The backup keeps the old topic as {earlier}.")
+        say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
     if with_credentials and not copied.passwords:
         say("No user has a password.")
     elif with_credentials:
@@ -86,11 +86,18 @@ def restore(directory: Directory, topics: Topics = None, bootstrap_servers: Boot
         say(
             f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
         )
+    if restored.incomplete:
+        say(
+            f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "
+            "missing. Groups that had read further begin after the last record."
+        )
     if restored.acls_left_out:
         fail(
             f"{restored.acls_left_out} ACLs were left out, because this cluster does not check any. To get them back, "
             "set authorizer.class.name for all nodes, and run this command again"
         )
+    if restored.incomplete:
+        fail("The backup is not complete. If its cluster is still there, back it up again")
 
 
 def _settings(bootstrap_servers: str | None) -> dict[str, Any]:

@@ -6,6 +6,7 @@ import asyncio
 import re
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -210,7 +211,7 @@ def test_a_topic_that_was_created_again_leaves_the_old_one_in_the_backup(source:
             admin.alter_consumer_group_offsets(f"readers of the {value.decode()}", {("drafts", 0): 1})
             said = back_up_by_command()
             admin.delete_topics(["drafts"])
-        (earlier,) = re.findall(r"drafts was deleted and created again.* as (drafts\.until-[-0-9]+)\.", said)
+        (earlier,) = re.findall(r"drafts was created again, or has lost records.* as (drafts\.until-[-0-9]+)\.", said)
         assert (archived(earlier), archived("drafts")) == ([b"first"], [b"second"])
         asyncio.run(restore(tmp_path, [earlier, "drafts"], bootstrap_servers=source))
         assert list(admin.list_consumer_group_offsets("readers of the first")) == [TopicPartition(earlier, 0)]
@@ -260,8 +261,14 @@ def test_an_interrupted_first_backup_can_be_restored_and_goes_on(
             asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     manifest = Archive(tmp_path).read()
     assert manifest is not None
-    assert [topic.name for topic in manifest.topics] == ["orders"]
+    assert [(topic.name, topic.is_complete) for topic in manifest.topics] == [("orders", False)]
+    with new_cluster() as target:
+        done = run_klamm("restore", str(tmp_path), "--bootstrap-servers", target.bootstrap_servers)
+    assert done.returncode == 1
+    assert "The last backup of orders was not finished" in " ".join(done.stdout.split())
     assert asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source)).records >= 100
+    manifest = Archive(tmp_path).read()
+    assert manifest is not None and manifest.topics[0].is_complete
 
 
 def test_a_cluster_without_an_authorizer_gets_all_but_acls(source: str, tmp_path: Path) -> None:
@@ -481,3 +488,67 @@ def test_records_that_land_elsewhere_than_counted_end_a_restore(
             asyncio.run(restore(tmp_path, ["shared"], bootstrap_servers=source))
         assert [each.offset for each in admin.list_offsets({("shared", 0): -1}).values() if each] == [2]
         admin.delete_topics(["shared"])
+
+
+@pytest.mark.parametrize("topics", [(), ("old",)], ids=["all", "one topic"])
+def test_old_records_are_never_left_to_a_shorter_retention(
+    topics: tuple[str, ...], source: str, tmp_path: Path
+) -> None:
+    """The topic had none of its own, but the cluster had one for all topics."""
+    everywhere, old = ConfigResource(ConfigResourceType.BROKER, ""), ConfigResource(ConfigResourceType.TOPIC, "old")
+    with Admin(bootstrap_servers=source) as admin:
+        admin.create_topics([NewTopic("old", 1, 1)])
+        asyncio.run(back_up(tmp_path, ["old"], bootstrap_servers=source))
+        admin.delete_topics(["old"])
+        manifest = Archive(tmp_path).read()
+        assert manifest is not None
+        Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "-1"}))
+        retentions = []
+
+        def look(said: str) -> None:
+            if said == "old: 0 records":
+                entries = looking.submit(admin.describe_configs, [old]).result()[old]
+                retentions.extend(each.value for each in entries if each.name == "retention.ms")
+
+        with ThreadPoolExecutor() as looking:
+            asyncio.run(restore(tmp_path, topics, look, bootstrap_servers=source))
+        admin.alter_configs([ConfigResource(everywhere.resource_type, "", {"log.retention.ms": None})])
+        admin.delete_topics(["old"])
+    assert retentions == ["-1"]
+
+
+@pytest.mark.parametrize("count_now", [3, 8], ids=["the log is shorter", "it has grown again"])
+def test_a_log_that_was_cut_back_is_copied_anew(count_now: int, source: str, tmp_path: Path) -> None:
+    """As after an unclean election: the same topic has other records at offsets that were copied."""
+    with Admin(bootstrap_servers=source) as admin:
+        for word, count in ((b"before", 5), (b"after", count_now)):
+            admin.create_topics([NewTopic("cut", 1, 1)])
+            with Producer(bootstrap_servers=source) as producer:
+                for _ in range(count):
+                    producer.send("cut", word)
+            if (manifest := Archive(tmp_path).read()) is not None:
+                same = replace(manifest.topics[0], topic_id=str(admin.describe_topics(["cut"])[0].topic_id))
+                Archive(tmp_path).write(replace(manifest, topics=[same]))
+            assert asyncio.run(back_up(tmp_path, ["cut"], bootstrap_servers=source)).records == count
+            again = asyncio.run(back_up(tmp_path, ["cut"], bootstrap_servers=source))
+            assert (again.records, again.renamed) == (0, {})
+            admin.delete_topics(["cut"])
+    manifest = Archive(tmp_path).read()
+    assert manifest is not None
+    values = [[each.value for each in Archive(tmp_path).partition(t.folder, 0).records()] for t in manifest.topics]
+    assert values == [[b"after"] * count_now, [b"before"] * 5]
+
+
+def test_records_are_not_added_to_a_topic_that_would_change_their_time(source: str, tmp_path: Path) -> None:
+    with Admin(bootstrap_servers=source) as admin:
+        admin.create_topics([NewTopic("stamped", 1, 1, topic_configs={"message.timestamp.type": "LogAppendTime"})])
+        with Producer(bootstrap_servers=source) as producer:
+            for folder in ("first", "second"):
+                producer.send("stamped", b"record").get()
+                asyncio.run(back_up(tmp_path / folder, ["stamped"], bootstrap_servers=source))
+        admin.delete_topics(["stamped"])
+        for count in (1, 0):
+            assert asyncio.run(restore(tmp_path / "first", ["stamped"], bootstrap_servers=source)).records == count
+        with pytest.raises(KafkaConfigurationError, match="the time of today"):
+            asyncio.run(restore(tmp_path / "second", ["stamped"], bootstrap_servers=source))
+        admin.delete_topics(["stamped"])
