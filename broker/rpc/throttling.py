@@ -13,6 +13,7 @@ from ..security.sasl.exchange import LoginError
 FETCH_PAUSE_SECONDS_MAX: Final = 15.0
 """Then a fetch is answered without records: clients give up a request that has no answer after 30 s."""
 _AFTER_LOGIN_SECONDS_MAX: Final = 20.0
+"""Less than `login_guard.py` lets a stream go on after its login."""
 
 
 async def while_logged_in(turn: Awaitable[None], check_login: Callable[[], object]) -> None:

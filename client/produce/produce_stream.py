@@ -68,7 +68,8 @@ OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
 class ProduceStream:
     """The stream to one broker. It runs on the producer's event loop.
 
-    States: idle (no call), open (with a call and a reader), and idle again when the call ends for any reason.
+    States: idle (no call), open (with a call and a reader), and idle again when the call ends for any reason. A client
+    with a login has one more between idle and open: it waits until the broker has accepted the login.
     """
 
     def __init__(

@@ -219,6 +219,33 @@ def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     run(tmp_path, SASL, test)
 
 
+def test_a_stream_is_not_replaced_while_a_request_on_it_has_no_response(tmp_path: Path) -> None:
+    """The broker may have carried it out. On a new stream it would be written twice, or be overtaken."""
+
+    async def test(served: Served) -> None:
+        settings = {"bootstrap_servers": served.address, **login_of()}
+        async with AsyncProducer(acks=1, retries=0, linger_ms=0, **settings) as producer:
+            await producer.send_and_wait("t", b"0")
+            assert producer._core is not None
+            (stream,) = producer._core._sender._streams.values()
+            old_call, address, written = stream._call, stream.address, stream._on_writable
+            assert address is not None
+            asked: list[bool] = []
+
+            def renewal_is_due() -> None:  # the request has just been written
+                stream._on_writable, stream._renew_at_s = written, 0.0
+                assert stream._requests
+                asked.append(stream.is_ready(address) or stream._call is not old_call)
+                written()
+
+            stream._on_writable = renewal_is_due
+            assert [(await producer.send_and_wait("t", value)).offset for value in (b"1", b"2")] == [1, 2]
+            assert asked == [False]
+            assert stream._call is not old_call
+
+    run(tmp_path, SASL, test)
+
+
 @pytest.mark.parametrize("acks", [0, 1])
 @pytest.mark.parametrize("has_stream", [False, True])
 def test_a_producer_loses_nothing_when_its_password_is_set_again(acks: int, has_stream: bool, tmp_path: Path) -> None:
