@@ -147,9 +147,7 @@ def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsReso
         if BrokerId(int(name)) not in image.brokers:
             return ItemError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No broker with id {name} found.")
         return None
-    message = (
-        f"Only topics and brokers have settings that can be changed, not resources of type {resource.resource_type}."
-    )
+    message = f"Settings of topics and brokers can be changed, but not those of resource type {resource.resource_type}."
     return ItemError(ErrorCode.INVALID_REQUEST, message)
 
 
