@@ -180,7 +180,8 @@ def test_dump_log_reads_our_segments(tools: KafkaTools, one_broker: LocalCluster
         """The states of the transaction. The last one is written a little after the others."""
         told = tools.run("kafka-dump-log", "--files", str(states[0]), "--transaction-log-decoder")
         assert f'"topic":"{name}","partitionIds":[0]' in told
-        return re.findall(r'"transactionStatus":(\d)', told)
+        own = "\n".join(line for line in told.splitlines() if name in line)  # other tests may share the partition
+        return re.findall(r'"transactionStatus":(\d)', own)
 
     empty_ongoing_prepared_committed = ["0", "1", "2", "4"]
     wait_for(lambda: len(written()) == len(empty_ongoing_prepared_committed))
