@@ -142,6 +142,8 @@ async def namesake(world: TransactionWorld) -> None:
         await asyncio.sleep(world.random.choice((0.0, 0.3)))
         if world.stopping or "new" not in world.image.topics:
             return
+    if not any(map(world.image.is_active, world.brokers)):
+        return  # it could not be created again, and a client would wait for it forever
     world.delete_topic("new")
     world.ledger.incarnations["new"] = world.ledger.incarnations.get("new", 0) + 1
     world.outputs = [place for place in world.outputs if place.topic != "new"]

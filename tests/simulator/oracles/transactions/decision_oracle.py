@@ -94,6 +94,8 @@ class DecisionOracle:
     def _check_move(self, what: str, before: StateRecord | None, record: StateRecord, is_deposed: bool) -> None:
         if record == before:
             return  # written again, because nobody knew what had become of the first one
+        if before is not None and before.state in AT_REST and record == before._replace(updated_ms=record.updated_ms):
+            return  # the id of a connected producer is kept from expiring
         if (None if before is None else before.state) not in _BEFORE[record.state]:
             came = "nothing" if before is None else before.state.name
             self._report("T6", f"{what} has {record.state.name} after {came}")
