@@ -102,7 +102,8 @@ async def serve(network: NodeNetwork) -> tuple[grpc.aio.Server, str, Servicer]:
     add_RaftServicer_to_server(servicer, server)
     add_ReplicationServicer_to_server(servicer, server)
     add_standard_services(server, ()).set_serving(True)
-    port = channels.open_node_port(server, "localhost:0", network)
+    # With "localhost:0", gRPC takes a free port of ::1, and goes on without 127.0.0.1 if that has the port in use.
+    port = channels.open_node_port(server, "127.0.0.1:0", network)
     await server.start()
     return server, f"localhost:{port}", servicer
 

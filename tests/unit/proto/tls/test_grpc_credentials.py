@@ -47,7 +47,7 @@ def test_a_running_server_takes_new_certificates_and_authorities(tmp_path: Path)
         server = grpc.aio.server()
         handlers = {"WhoAmI": grpc.unary_unary_rpc_method_handler(who_am_i)}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test.Test", handlers),))
-        port = server.add_secure_port("localhost:0", server_credentials(certificates, require_client=True))
+        port = server.add_secure_port("127.0.0.1:0", server_credentials(certificates, require_client=True))
         await server.start()
         try:
             assert await ask(port, OLD_CA, "old") == "klamm://test/old"
