@@ -82,8 +82,10 @@ def key(transactional_id: str) -> bytes:
     return struct.pack(f">hh{len(transactional_id)}s", 0, len(transactional_id), transactional_id.encode())
 
 
-def value(state: State, epoch: int, partitions: bytes = b"\xff\xff\xff\xff", producer_id: int = PRODUCER) -> bytes:
-    return struct.pack(">hqhib", 0, producer_id, epoch, 60_000, state) + partitions + struct.pack(">qq", 1, 2)
+def value(
+    state: State, epoch: int, partitions: bytes = b"\xff\xff\xff\xff", producer_id: int = PRODUCER, updated_ms: int = 1
+) -> bytes:
+    return struct.pack(">hqhib", 0, producer_id, epoch, 60_000, state) + partitions + struct.pack(">qq", updated_ms, 2)
 
 
 ONE_PARTITION = struct.pack(">ih1sii", 1, 1, b"t", 1, 3)
@@ -118,6 +120,17 @@ def test_a_transaction_takes_its_course() -> None:
     write(value(State.COMPLETE_ABORT, 0, producer_id=9))
     write(None)
     assert reports == []
+
+
+def test_an_id_at_rest_may_be_written_again_with_nothing_but_a_new_time() -> None:
+    reports = Reports()
+    write = decisions(reports)
+    for state in (State.EMPTY, State.PREPARE_ABORT, State.COMPLETE_ABORT):
+        write(value(state, 1))
+    write(value(State.COMPLETE_ABORT, 1, updated_ms=5))
+    assert reports == []
+    write(value(State.COMPLETE_ABORT, 2, updated_ms=6))
+    assert reports == ["T6"]
 
 
 @pytest.mark.parametrize(
