@@ -127,11 +127,19 @@ class ConsumerBase:
             core.woken = False
             raise WakeupError("wakeup() was called")
 
-    def seek(self, partition: Partition, offset: int) -> None:
-        """Continues at `offset`. :raises IllegalStateError: the partition is not assigned"""
+    def seek(self, partition: Partition, offset: int, leader_epoch: int | None = None) -> None:
+        """Continues at `offset`.
+
+        `leader_epoch` is that of the record before it. With it, the consumer notices if the log has lost that record,
+        as after an unclean election (KIP-320), and goes back or raises an error, as `auto_offset_reset` says.
+
+        :raises IllegalStateError: the partition is not assigned
+        """
+        if leader_epoch is not None and (not isinstance(leader_epoch, int) or not 0 <= leader_epoch < 2**31):
+            raise KafkaError(f"seek: the leader epoch must be a whole number from 0 to 2**31 - 1, not {leader_epoch!r}")
         if isinstance(offset, bool) or not isinstance(offset, int) or not 0 <= offset < 2**63:
             raise KafkaError(f"seek: the offset must be a whole number from 0 to 2**63 - 1, not {offset!r}")
-        self._of_core().seek(partition, offset)
+        self._of_core().seek(partition, offset, leader_epoch=leader_epoch)
 
     def seek_to_beginning(self, *partitions: Partition) -> None:
         """Continues at the earliest offset of these partitions, by default of all assigned ones."""

@@ -216,10 +216,13 @@ class ConsumerCore:
             raise IllegalStateError(f"{TopicPartition(*partition)} is not assigned to this consumer")
         return position
 
-    def seek(self, partition: Partition, offset: int | None, reset: int | None = None) -> None:
+    def seek(
+        self, partition: Partition, offset: int | None, reset: int | None = None, leader_epoch: int | None = None
+    ) -> None:
         position = self.of(partition)
         with self.lock:
             position.seek(offset, reset=reset, in_transaction=self.assignment.in_transaction)
+            position.position_epoch = position.last_fetched_epoch = leader_epoch
         self.fetcher.wake()
 
     def set_paused(self, partitions: Collection[Partition], paused: bool) -> None:

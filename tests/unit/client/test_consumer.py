@@ -433,6 +433,23 @@ def test_kip_320_a_log_cut_below_what_was_read_is_an_error_where_nothing_resets_
     run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
 
 
+def test_kip_320_a_seek_with_an_epoch_notices_that_the_record_before_is_lost() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        cluster.partition("orders").truncate_to(20)
+        cluster.metadata_offset += 1
+        fill(cluster, 0, 20)
+        consumer.assign([ORDERS])
+        consumer.seek(ORDERS, 20, leader_epoch=0)
+        assert offsets(await read(consumer, 20)) == list(range(20, 40))
+        consumer.seek(ORDERS, 21, leader_epoch=0)
+        with pytest.raises(OffsetOutOfRangeError, match="truncated to offset 20"):
+            await read(consumer, 1)
+        with pytest.raises(KafkaError, match="the leader epoch must be"):
+            consumer.seek(ORDERS, 0, leader_epoch=-1)
+
+    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
+
+
 @pytest.mark.parametrize("elections", [0, 2])
 def test_a_topic_that_is_made_anew_is_begun_anew(elections: int) -> None:
     # Neither an offset nor a leader epoch of the old topic means anything in the new one.
