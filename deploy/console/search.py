@@ -16,6 +16,8 @@ BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
 NEWEST_MAX: Final = 100_000
 """Of each partition: the records in which a search among the newest looks for a text."""
+_IF_OVERTAKEN: Final = {"auto_offset_reset": "earliest"}
+"""If retention deletes what is being read, the rest is still wanted."""
 _POLL_MS: Final = 500
 _RECORDS_A_POLL: Final = 500
 
@@ -50,7 +52,7 @@ async def search(
 
     :raises KafkaError: the topic cannot be read
     """
-    async with AsyncConsumer(**settings) as consumer:
+    async with AsyncConsumer(**{**settings, **_IF_OVERTAKEN}) as consumer:
         partitions = await _partitions(consumer, query)
         ends = await consumer.end_offsets(partitions)
         has_skipped = await _seek(consumer, query, partitions, ends)
@@ -91,7 +93,7 @@ async def search(
 async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) -> AsyncIterator[ShownRecord]:
     """Yields new records as they are written, without an end."""
     text = query.text.lower()
-    async with AsyncConsumer(**settings) as consumer:
+    async with AsyncConsumer(**{**settings, **_IF_OVERTAKEN}) as consumer:
         partitions = await _partitions(consumer, query)
         await _seek(consumer, Query(query.topic, start="end"), partitions, await consumer.end_offsets(partitions))
         while True:
@@ -139,12 +141,15 @@ async def _seek(
 
 
 def as_dict(record: ShownRecord) -> dict[str, Any]:
-    """For JSON. A key or value that is JSON itself becomes a part of it."""
+    """For JSON. A key or value that is JSON itself becomes a part of it. A repeated header has a list of values."""
+    headers: dict[str, list[str]] = {}
+    for name, text in record.headers:
+        headers.setdefault(name, []).append(text)
     return {
         "partition": record.partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
         "key": None if record.key is None else record.key.data,
         "value": None if record.value is None else record.value.data,
-        "headers": dict(record.headers),
+        "headers": {name: texts if len(texts) > 1 else texts[0] for name, texts in headers.items()},
     }
