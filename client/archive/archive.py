@@ -8,7 +8,7 @@ import fcntl
 import json
 import os
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -47,6 +47,12 @@ class ArchivedTopic:
     """The records are there, in `topics`. Usually it has the topic's name."""
     is_complete: bool = True
     """False if the last backup of it was interrupted, or had to leave a partition out."""
+    complete_at: str | None = None
+    """When the last backup began that left nothing out."""
+    file_counts: Sequence[int] = ()
+    """By partition, after that backup. Fewer files mean that some were lost."""
+    may_lack_deletions: bool = False
+    """True if compaction may have removed a tombstone before it was copied."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +178,14 @@ class Archive:
         else:
             path.unlink(missing_ok=True)
 
+    def file_counts(self, topic: ArchivedTopic) -> list[int]:
+        """How many files each partition has now."""
+        return [len(self.partition(topic.folder, number).files()) for number in range(topic.partitions)]
+
+    def lacks_files(self, topic: ArchivedTopic) -> bool:
+        """True if a backup has written files that are not there, as in a copy of the directory that was cut short."""
+        return any(now < then for now, then in zip(self.file_counts(topic), topic.file_counts, strict=False))
+
     def partition(self, folder: str, partition: int) -> ArchivedPartition:
         """`folder` is that of the topic."""
         return ArchivedPartition(self.folder / "topics" / folder / str(partition))
@@ -186,7 +200,7 @@ class ArchivedPartition:
         self._path = folder
         self._builder: Any = None
         self._base_offset = 0
-        self._next_offset = 0
+        self._leader_epoch = 0
 
     def files(self) -> list[Path]:
         """The finished ones, in order."""
@@ -202,13 +216,16 @@ class ArchivedPartition:
                 return last.next_offset
         return None
 
-    def last_record(self) -> DecodedRecord | None:
-        """None if there is none. :raises CorruptRecordError: a file is damaged"""
+    def last_record(self) -> tuple[DecodedRecord, int] | None:
+        """With its leader epoch, which older backups have as 0. None if there is no record.
+
+        :raises CorruptRecordError: a file is damaged
+        """
         for path in reversed(self.files()):
             for position, header in deque(_headers(path), maxlen=1):
                 with path.open("rb") as file:
                     file.seek(position)
-                    return list(read_batch(file.read(header.size_bytes)))[-1]
+                    return list(read_batch(file.read(header.size_bytes)))[-1], header.partition_leader_epoch
         return None
 
     def records(self) -> Iterator[DecodedRecord]:
@@ -226,11 +243,11 @@ class ArchivedPartition:
 
     def add(self, record: ConsumerRecord) -> None:
         """Adds the next record. Call `finish` after the last one."""
-        if self._builder is None or not self._append(record):
+        epoch = record.leader_epoch or 0
+        if self._builder is None or epoch != self._leader_epoch or not self._append(record):
             self._write_batch()
-            self._builder, self._base_offset = new_builder(BATCH_BYTES), record.offset
+            self._builder, self._base_offset, self._leader_epoch = new_builder(BATCH_BYTES), record.offset, epoch
             self._append(record)
-        self._next_offset = record.offset + 1
 
     def _append(self, record: ConsumerRecord) -> bool:
         added = self._builder.append(
@@ -242,7 +259,7 @@ class ArchivedPartition:
         if self._builder is None:
             return
         batch = build_batch(self._builder, compression_number("zstd"))
-        set_offset_and_epoch(batch, self._base_offset, 0)
+        set_offset_and_epoch(batch, self._base_offset, self._leader_epoch)
         if self._file is None:
             for folder in (*reversed(self._folder.parents), self._folder):
                 folder.mkdir(mode=0o700, exist_ok=True)

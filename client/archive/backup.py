@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from itertools import chain, count
@@ -15,20 +16,20 @@ from ...proto.errors import (
     ErrorCode,
     KafkaConfigurationError,
     KafkaError,
-    KafkaTimeoutError,
+    OffsetOutOfRangeError,
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import TopicPartition
 from ..admin import AsyncAdmin
 from ..async_consumer import AsyncConsumer
-from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, TopicInfo
+from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .comparison import SILENT_S_MAX, compare
 
 _POLL_MS: Final = 1_000
-_COMPARE_MS: Final = 100
 _RECORDS_A_POLL: Final = 5_000
-_SILENT_S_MAX: Final = 30
-"""After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
+"""A consumer that went on elsewhere by itself would leave records out without a word."""
 _THROTTLED: Final = ".replication.throttled."
 _RIGHTS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
@@ -51,6 +52,8 @@ class Copied:
     """What could not be copied, and why. The next backup tries again."""
     renamed: dict[str, str] = field(default_factory=dict)
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
+    may_lack_deletions: list[str] = field(default_factory=list)
+    """Compacted topics whose last backup is longer ago than they keep tombstones."""
 
 
 async def back_up(
@@ -73,12 +76,12 @@ async def back_up(
     found = before = archive.read()
     if before is None:
         archive.check_empty()
-    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings, isolation_level="read_committed") as consumer:
+    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | _READING) as consumer:
         cluster = await admin.describe_cluster()
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
         chosen = [topic for topic in await admin.describe_topics(topics or None) if topics or not topic.is_internal]
-        cut_back, unchecked = await _compare(archive, before, consumer, chosen)
+        cut_back, unchecked = await compare(archive, before, consumer, chosen)
         if before is not None:  # what was copied of these now counts as another topic of the same name
             earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
             before = replace(before, topics=earlier)
@@ -98,14 +101,16 @@ async def back_up(
             if with_credentials:
                 archive.write_credentials(credentials)
             archive.write(manifest)  # before the records: a backup that is interrupted can be restored, and goes on
-            folders = {topic.name: topic.folder for topic in manifest.topics}
-            complete = set()
+            archived = {topic.name: topic for topic in manifest.topics}
             for topic in chosen:
                 already, skipped = copied.records, len(copied.skipped)
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
-                    await _copy(archive, folders[topic.name], admin, consumer, topic, copied)
+                    has_gaps = await _copy(archive, archived[topic.name], admin, consumer, topic, copied)
+                    if has_gaps and await _tombstones_may_be_gone(admin, archived[topic.name]):
+                        copied.may_lack_deletions.append(topic.name)
+                        archived[topic.name] = replace(archived[topic.name], may_lack_deletions=True)
                 except KafkaError as error:
                     await admin.check_connection()  # raises if the whole cluster is gone
                     copied.records = already
@@ -114,68 +119,26 @@ async def back_up(
                     copied.topics += 1
                     on_progress(f"{topic.name}: {copied.records - already} new records")
                     if len(copied.skipped) == skipped:
-                        complete.add(topic.name)
-            finished = [replace(each, is_complete=True) if each.name in complete else each for each in manifest.topics]
-            archive.write(replace(manifest, topics=finished))
+                        archived[topic.name] = _completed(archive, archived[topic.name], manifest.time)
+            archive.write(replace(manifest, topics=list(archived.values())))
         copied.passwords = len({credential.user for credential in credentials})
         return copied
 
 
-async def _compare(
-    archive: Archive, before: Manifest | None, consumer: AsyncConsumer, topics: list[TopicInfo]
-) -> tuple[set[str], dict[str, KafkaError]]:
-    """The ids of the topics that no longer have what was copied of them last, and why others cannot be compared."""
-    folders = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
-    cut_back, unchecked = set(), {}
-    for topic in topics:
-        folder = folders.get(str(topic.topic_id))
-        try:
-            if folder is not None and await _was_cut_back(archive, folder, consumer, topic):
-                cut_back.add(str(topic.topic_id))
-        except KafkaError as error:
-            unchecked[topic.name] = error
-    return cut_back, unchecked
+def _completed(archive: Archive, topic: ArchivedTopic, began_at: str) -> ArchivedTopic:
+    return replace(topic, is_complete=True, complete_at=began_at, file_counts=archive.file_counts(topic))
 
 
-async def _was_cut_back(archive: Archive, folder: str, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
-    """After an unclean election, new records get offsets that were copied already, and would be skipped.
-
-    A record that is simply gone says nothing: retention and compaction remove records, too.
-    """
-    lasts = {
-        TopicPartition(topic.name, each.partition): last
-        for each in topic.partitions
-        if each.leader is not None and (last := archive.partition(folder, each.partition).last_record()) is not None
-    }
-    if not lasts:
+async def _tombstones_may_be_gone(admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
+    """True if compaction had the time to remove one that was written after the last backup."""
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    if "compact" not in settings["cleanup.policy"]:
         return False
-    partitions = list(lasts)
-    consumer.assign(partitions)
-    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
-    if any(ends[partition] <= last.offset for partition, last in lasts.items()):
+    if topic.complete_at is None:
         return True
-    left = {partition for partition, last in lasts.items() if starts[partition] <= last.offset}
-    consumer.assign(list(left))
-    for partition in left:
-        consumer.seek(partition, lasts[partition].offset)
-    moved_s = monotonic()
-    while left:
-        for partition, (record, *_) in (await consumer.poll(_COMPARE_MS, 1)).items():
-            last = lasts[partition]
-            if record.offset == last.offset and _content(record) != _content(last):
-                return True
-        for partition in tuple(left):
-            if await consumer.position(partition) > lasts[partition].offset:
-                left.discard(partition)
-                consumer.pause(partition)
-                moved_s = monotonic()
-        if monotonic() - moved_s > _SILENT_S_MAX:
-            raise KafkaTimeoutError(f"a leader has sent nothing for {_SILENT_S_MAX} s")
-    return False
-
-
-def _content(record: Any) -> tuple[object, ...]:
-    return record.timestamp, record.key, record.value
+    passed = datetime.now(UTC) - datetime.fromisoformat(topic.complete_at)
+    return passed.total_seconds() * 1000 > int(settings["delete.retention.ms"])
 
 
 def _created_again(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
@@ -229,10 +192,24 @@ def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
     groups = {group: [row for row in rows if row[0] not in names] for group, rows in before.groups.items()}
     for group, rows in now.groups.items():
         groups[group] = sorted([*groups.get(group, ()), *rows])
+    earlier = {topic.folder: topic for topic in before.topics}
+    continued = [_continued(earlier.get(topic.folder), topic, before.time) for topic in now.topics]
     return replace(
         now,
-        topics=sorted([*now.topics, *(topic for topic in before.topics if topic.name not in names)], key=_name),
+        topics=sorted([*continued, *(topic for topic in before.topics if topic.name not in names)], key=_name),
         groups={group: rows for group, rows in groups.items() if rows},
+    )
+
+
+def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: str) -> ArchivedTopic:
+    """The topic as it is now, with what is known of its files."""
+    if before is None:
+        return now
+    return replace(
+        now,
+        complete_at=before.complete_at or (time_before if before.is_complete else None),  # older versions had one time
+        file_counts=before.file_counts,
+        may_lack_deletions=before.may_lack_deletions,
     )
 
 
@@ -303,51 +280,40 @@ async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:
 
 
 async def _copy(
-    archive: Archive, folder: str, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
-) -> None:
+    archive: Archive, known: ArchivedTopic, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
+) -> bool:
     """Copies the records that are there now and not yet in the archive.
 
+    Returns whether offsets after those of earlier backups had no record.
+
     :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
+    :raises KafkaConfigurationError: the archive has lost files
     """
+    if archive.lacks_files(known):
+        raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
     partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader is not None]
     copied.skipped += [
         f"{topic.name}-{each.partition}: it has no leader" for each in topic.partitions if each.leader is None
     ]
-    consumer.assign(partitions)
-    consumer.resume(*partitions)  # the comparison may have paused them
     starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
     files: dict[TopicPartition, ArchivedPartition] = {}
+    begins: dict[TopicPartition, int] = {}
+    gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
     for partition in partitions:
-        archived = archive.partition(folder, partition.partition)
+        archived = archive.partition(known.folder, partition.partition)
         has_until = archived.end_offset()
         begin = starts[partition] if has_until is None else max(has_until, starts[partition])
-        copied.missed += 0 if has_until is None else begin - has_until
+        if has_until is not None:
+            copied.missed += begin - has_until
+            gaps[partition] = ends[partition] - has_until
         if begin < ends[partition]:
-            files[partition] = archived
-            consumer.seek(partition, begin)
-        else:
-            consumer.pause(partition)
+            files[partition], begins[partition] = archived, begin
     try:
-        left = set(files)
-        moved_s = monotonic()
-        while left:
-            polled = await consumer.poll(_POLL_MS, _RECORDS_A_POLL)
-            if polled:
-                moved_s = monotonic()
-            else:  # perhaps for ever
-                await _check_exists(admin, topic)
-                if monotonic() - moved_s > _SILENT_S_MAX:
-                    copied.skipped += [f"{each}: its leader has sent nothing for {_SILENT_S_MAX} s" for each in left]
-                    break
-            for partition, records in polled.items():
-                for record in records:
-                    if record.offset < ends[partition]:
-                        files[partition].add(record)
-                        copied.records += 1
-            for partition in tuple(left):  # a position also passes markers and what compaction has removed
-                if await consumer.position(partition) >= ends[partition]:
-                    left.discard(partition)
-                    consumer.pause(partition)
+        async for record in _read(admin, consumer, topic, begins, ends, copied):
+            partition = TopicPartition(topic.name, record.partition)
+            files[partition].add(record)
+            copied.records += 1
+            gaps[partition] -= 1
         if files:
             await _check_exists(admin, topic)  # another one of this name would have other records
         for archived in files.values():
@@ -355,6 +321,58 @@ async def _copy(
     finally:
         for archived in files.values():
             archived.abandon()
+    return any(number > 0 for number in gaps.values())
+
+
+async def _read(
+    admin: AsyncAdmin,
+    consumer: AsyncConsumer,
+    topic: TopicInfo,
+    begins: Mapping[TopicPartition, int],
+    ends: Mapping[TopicPartition, int],
+    copied: Copied,
+) -> AsyncIterator[ConsumerRecord]:
+    """Yields the records between these offsets. Notes in `copied` what it cannot get."""
+    consumer.assign(list(begins))
+    consumer.resume(*begins)  # the comparison may have paused them
+    for partition, begin in begins.items():
+        consumer.seek(partition, begin)
+    left, moved_s = set(begins), monotonic()
+    while left:
+        try:
+            polled = await consumer.poll(_POLL_MS, _RECORDS_A_POLL)
+        except OffsetOutOfRangeError:
+            missed = await _follow_retention(consumer, {partition: ends[partition] for partition in left})
+            if not missed:
+                raise  # the log was cut back, which the next backup notices
+            copied.missed += missed
+        else:
+            if polled:
+                moved_s = monotonic()
+            else:  # perhaps for ever
+                await _check_exists(admin, topic)
+                if monotonic() - moved_s > SILENT_S_MAX:
+                    copied.skipped += [f"{each}: its leader has sent nothing for {SILENT_S_MAX} s" for each in left]
+                    return
+            for partition, records in polled.items():
+                for record in records:
+                    if record.offset < ends[partition]:
+                        yield record
+        for partition in tuple(left):  # a position also passes markers and what compaction has removed
+            if await consumer.position(partition) >= ends[partition]:
+                left.discard(partition)
+                consumer.pause(partition)
+
+
+async def _follow_retention(consumer: AsyncConsumer, ends: Mapping[TopicPartition, int]) -> int:
+    """Goes on at the start of each log that begins after the position by now. Returns the offsets left out."""
+    missed = 0
+    for partition, start in (await consumer.beginning_offsets(list(ends))).items():
+        position = await consumer.position(partition)
+        if position < start:
+            missed += min(start, ends[partition]) - position
+            consumer.seek(partition, start)
+    return missed
 
 
 async def _check_exists(admin: AsyncAdmin, topic: TopicInfo) -> None:

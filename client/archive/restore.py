@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -41,6 +42,7 @@ _WHILE_RESTORING: Final = {
 _PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
 """A topic can have larger records than producers send by default."""
 _KEEP_RECORDS: Final = ("log.cleanup.policy", "log.retention.bytes", "log.retention.ms")
+_NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}
 _UNCONFIRMED_MAX: Final = 50_000
 _LOOKS: Final = 300
 _LOOK_MS: Final = 100
@@ -61,12 +63,18 @@ class Restored:
     passwords: int = 0  # of how many users
     users: list[str] = field(default_factory=list)  # who needs a new password
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
+    lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
+    may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
+    expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
+    settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not
 
 
 async def restore(
     folder: Path,
     topics: Collection[str] = (),
     on_progress: Callable[[str], None] = lambda _: None,
+    *,
+    keep_records: bool = False,
     **settings: Any,
 ) -> Restored:
     """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
@@ -75,7 +83,8 @@ async def restore(
     groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped.
 
     Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
-    that is empty gets the records and the settings of the backup.
+    that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
+    only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
 
     :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
         would be changed has members; nothing was changed
@@ -97,11 +106,19 @@ async def restore(
         for topic in chosen:
             if any(done[topic.name]):
                 await _check_times(archive, admin, topic, done[topic.name])
-        restored = Restored(incomplete=[topic.name for topic in chosen if not topic.is_complete])
-        if topics:
-            chosen = await _with_inherited(admin, manifest, chosen)
+        restored = Restored(
+            incomplete=[topic.name for topic in chosen if not topic.is_complete],
+            lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
+            may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
+        )
+        differing = await _differing_settings(admin, manifest)
+        if topics or not all(topic.is_internal for topic in there.values()):
+            chosen = _with_settings(chosen, before=_inherited(differing))
+            restored.settings_left_out = {} if topics else differing
         elif manifest.settings:  # before the topics, or a shorter retention could delete their old records at once
             await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
+        if keep_records:
+            chosen = _with_settings(chosen, after=_NO_RETENTION)
         places: dict[TopicPartition, list[int]] = {}
         brokers = len((await admin.describe_cluster()).brokers)
         async with AsyncProducer(**settings | _PRODUCER) as producer:
@@ -123,6 +140,8 @@ async def restore(
                     places[partition] = await _write(records, producer, partition, done[topic.name][number], restored)
                 if afterwards:
                     await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, afterwards)])
+                if await _loses_records(archive, admin, topic):
+                    restored.expired.append(topic.name)
                 restored.topics += 1
                 on_progress(f"{topic.name}: {restored.records - count} records")
         await _restore_groups(admin, manifest, places, missing, restored)
@@ -132,17 +151,38 @@ async def restore(
         return restored
 
 
-async def _with_inherited(admin: AsyncAdmin, manifest: Manifest, topics: list[ArchivedTopic]) -> list[ArchivedTopic]:
-    """Single topics come without the cluster-wide defaults. They get those as their own that keep records, if this
-    cluster has others."""
+async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str, str]:
+    """The cluster-wide settings of the backup for which this cluster has other values."""
     everywhere = ConfigResource(ConfigResourceType.BROKER, "")
     here = {entry.name: entry.value for entry in (await admin.describe_configs([everywhere]))[everywhere]}
-    inherited = {
-        name.removeprefix("log."): value
-        for name, value in manifest.settings.items()
-        if name in _KEEP_RECORDS and here.get(name) != value
-    }
-    return [replace(topic, settings={**inherited, **topic.settings}) for topic in topics]
+    return {name: value for name, value in manifest.settings.items() if here.get(name) != value}
+
+
+def _inherited(cluster_wide: Mapping[str, str]) -> dict[str, str]:
+    """Topics that come without the cluster-wide settings get those as their own that keep records."""
+    return {name.removeprefix("log."): value for name, value in cluster_wide.items() if name in _KEEP_RECORDS}
+
+
+def _with_settings(
+    topics: list[ArchivedTopic], *, before: Mapping[str, str] | None = None, after: Mapping[str, str] | None = None
+) -> list[ArchivedTopic]:
+    """A topic's own settings replace those in `before`, and are replaced by those in `after`."""
+    return [replace(topic, settings={**(before or {}), **topic.settings, **(after or {})}) for topic in topics]
+
+
+async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
+    """True if the topic has already lost its first records again, or they are older than its retention allows."""
+    partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    if "delete" not in settings["cleanup.policy"]:
+        return False
+    starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
+    if any(start is not None and start.offset for start in starts.values()):
+        return True
+    retention_ms = int(settings["retention.ms"])
+    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    return retention_ms >= 0 and any(each and each.timestamp < time.time() * 1000 - retention_ms for each in firsts)
 
 
 async def _check_times(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> None:

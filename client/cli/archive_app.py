@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -62,11 +63,23 @@ def backup(
             f"{copied.missed} offsets were deleted before this backup could copy them. Make backups more often than "
             "retention deletes."
         )
+    if copied.may_lack_deletions:
+        say(
+            f"The last backup of {', '.join(copied.may_lack_deletions)} is longer ago than delete.retention.ms, so a "
+            "restore may bring back keys that were deleted. A backup into a new directory has none of them."
+        )
     if copied.skipped:
         fail("\n  ".join(("these could not be copied now, but all others were:", *copied.skipped)))
 
 
-def restore(directory: Directory, topics: Topics = None, bootstrap_servers: BootstrapServers = None) -> None:
+def restore(
+    directory: Directory,
+    topics: Topics = None,
+    keep_records: Annotated[
+        bool, typer.Option("--keep-records", help="Give the topics no retention, so that old records stay.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
     """Bring the content of a backup into a cluster.
 
     A topic must not exist there, or only have records of this backup. If a restore was interrupted, run it again.
@@ -77,7 +90,7 @@ def restore(directory: Directory, topics: Topics = None, bootstrap_servers: Boot
 
     with client_errors():
         settings = _settings(bootstrap_servers)
-        restored = asyncio.run(bring_back(directory, topics or (), print, **settings))
+        restored = asyncio.run(bring_back(directory, topics or (), print, keep_records=keep_records, **settings))
     say(
         f"Restored {restored.records} records in {restored.topics} topics, {restored.groups} groups, {restored.acls} "
         f"ACLs, {restored.quotas} quotas and {restored.passwords} passwords."
@@ -86,6 +99,24 @@ def restore(directory: Directory, topics: Topics = None, bootstrap_servers: Boot
         say(
             f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
         )
+    if restored.settings_left_out:
+        pairs = shlex.join(f"{name}={value}" for name, value in sorted(restored.settings_left_out.items()))
+        say(
+            "This cluster has topics, so its cluster-wide settings were not changed. To give all topics those of the "
+            f"backup, run: klamm configs alter {pairs}"
+        )
+    if restored.expired:
+        say(
+            f"Retention has deleted records of {', '.join(restored.expired)}, or soon will. To get all of them back, "
+            "delete the topic, and restore it with --keep-records."
+        )
+    if restored.may_lack_deletions:
+        say(
+            f"In {', '.join(restored.may_lack_deletions)}, keys may be back that were deleted: two backups were "
+            "further apart than delete.retention.ms."
+        )
+    if restored.lack_files:
+        say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
     if restored.incomplete:
         say(
             f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "
@@ -96,7 +127,7 @@ def restore(directory: Directory, topics: Topics = None, bootstrap_servers: Boot
             f"{restored.acls_left_out} ACLs were left out, because this cluster does not check any. To get them back, "
             "set authorizer.class.name for all nodes, and run this command again"
         )
-    if restored.incomplete:
+    if restored.incomplete or restored.lack_files:
         fail("The backup is not complete. If its cluster is still there, back it up again")
 
 

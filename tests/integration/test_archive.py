@@ -327,7 +327,7 @@ def test_a_backup_does_not_wait_for_records_that_cannot_come(
     assert [reason.partition(":")[0] for reason in copied.skipped] == ["gone"]
     assert copied.records >= 100
     monkeypatch.setattr(AsyncConsumer, "poll", hear_nothing)
-    monkeypatch.setattr(backing_up, "_SILENT_S_MAX", 0)
+    monkeypatch.setattr(backing_up, "SILENT_S_MAX", 0)
     copied = asyncio.run(back_up(tmp_path / "silent", ["orders"], bootstrap_servers=source))
     assert sorted(copied.skipped) == [f"orders-{number}: its leader has sent nothing for 0 s" for number in (0, 1)]
 

@@ -1,0 +1,184 @@
+"""What can keep records from a backup or a restore: retention, compaction, elections, lost files. None is silent."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import kafka
+import pytest
+from harness.klamm_command import run_klamm
+from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
+from klamm.client.archive.archive import Archive
+from klamm.client.archive.backup import back_up
+from klamm.client.archive.restore import restore
+from klamm.deploy.local import LocalCluster
+
+pytestmark = pytest.mark.integration
+EVERYWHERE = ConfigResource(ConfigResourceType.BROKER, "")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    settings = {
+        "log.retention.check.interval.ms": "50",
+        "log.cleaner.backoff.ms": "50",
+        "transaction.state.log.num.partitions": "1",
+        "transaction.state.log.min.isr": "1",
+    }
+    with LocalCluster(brokers=2, controllers=1, broker_config=settings) as running:
+        yield running
+
+
+@pytest.fixture
+def servers(cluster: LocalCluster) -> str:
+    return cluster.bootstrap_servers
+
+
+@pytest.fixture
+def admin(servers: str) -> Iterator[Admin]:
+    with Admin(bootstrap_servers=servers) as opened:
+        yield opened
+
+
+def write(servers: str, topic: str, values: list[bytes | None], **fields: Any) -> None:
+    """Each record is a batch of its own."""
+    with Producer(bootstrap_servers=servers) as producer:
+        for value in values:
+            producer.send(topic, value, **fields).get()
+
+
+def archived(folder: Path) -> list[list[bytes | None]]:
+    """The values of each topic."""
+    manifest = Archive(folder).read()
+    assert manifest is not None
+    return [[each.value for each in Archive(folder).partition(topic.folder, 0).records()] for topic in manifest.topics]
+
+
+def settings_of(admin: Admin, resource: ConfigResource) -> dict[str, str]:
+    return {entry.name: entry.value for entry in admin.describe_configs([resource])[resource]}
+
+
+def said_by(*arguments: str, servers: str, exit_code: int = 0) -> str:
+    done = run_klamm(*arguments, "--bootstrap-servers", servers)
+    assert done.returncode == exit_code, done.stderr
+    return " ".join(done.stdout.split())
+
+
+def test_a_backup_that_retention_overtakes_copies_the_rest_and_counts_the_gap(
+    cluster: LocalCluster, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin.create_topics([NewTopic("overtaken", 1, 1)])
+    values: list[bytes | None] = [b"%d" % number for number in range(10)]
+    write(servers, "overtaken", values)
+    beginning_offsets = AsyncConsumer.beginning_offsets
+
+    async def delete_afterwards(consumer: AsyncConsumer, partitions: Any) -> Any:
+        starts = await beginning_offsets(consumer, partitions)
+        with closing(kafka.KafkaAdminClient(bootstrap_servers=cluster.kafka_bootstrap_servers.split(","))) as other:
+            other.delete_records({kafka.TopicPartition("overtaken", 0): 4})
+        return starts
+
+    monkeypatch.setattr(AsyncConsumer, "beginning_offsets", delete_afterwards)
+    copied = asyncio.run(back_up(tmp_path, ["overtaken"], bootstrap_servers=servers))
+    assert (archived(tmp_path), copied.missed, copied.skipped) == ([values[4:]], 4, [])
+
+
+def test_a_restore_leaves_the_retention_of_other_topics_alone(servers: str, admin: Admin, tmp_path: Path) -> None:
+    admin.create_topics([NewTopic("short", 1, 1), NewTopic("ledger", 1, 1)])
+    asyncio.run(back_up(tmp_path, ["short"], bootstrap_servers=servers))
+    admin.delete_topics(["short"])
+    manifest, before = Archive(tmp_path).read(), settings_of(admin, EVERYWHERE)
+    assert manifest is not None
+    Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "60000"}))
+    said = said_by("restore", str(tmp_path), servers=servers)
+    assert settings_of(admin, EVERYWHERE) == before
+    assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "60000"
+    assert "klamm configs alter log.retention.ms=60000" in said
+
+
+def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
+    servers: str, admin: Admin, tmp_path: Path
+) -> None:
+    topic, partition = ConfigResource(ConfigResourceType.TOPIC, "aged"), TopicPartition("aged", 0)
+    admin.create_topics([NewTopic("aged", 1, 1, topic_configs={"retention.ms": "-1"})])
+    write(servers, "aged", [b"old"], timestamp_ms=1_000_000)
+    asyncio.run(back_up(tmp_path, ["aged"], bootstrap_servers=servers))
+    admin.delete_topics(["aged"])
+    manifest = Archive(tmp_path).read()
+    assert manifest is not None
+    Archive(tmp_path).write(replace(manifest, topics=[replace(manifest.topics[0], settings={"retention.ms": "1"})]))
+    assert asyncio.run(restore(tmp_path, ["aged"], bootstrap_servers=servers)).expired == ["aged"]
+    while [each.offset for each in admin.list_offsets({partition: -2}).values() if each] != [1]:
+        time.sleep(0.02)
+    admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "aged", {"retention.ms": "-1"})])
+    assert "delete the topic, and restore it with" in said_by("restore", str(tmp_path), "-t", "aged", servers=servers)
+    admin.delete_topics(["aged"])
+    assert "Retention" not in said_by("restore", str(tmp_path), "-t", "aged", "--keep-records", servers=servers)
+    assert settings_of(admin, topic)["retention.ms"] == "-1"
+
+
+@pytest.mark.parametrize(("kept_ms", "is_told"), [("1", True), ("86400000", False)])
+def test_tombstones_that_may_be_gone_are_told_by_both_commands(
+    kept_ms: str, is_told: bool, servers: str, admin: Admin, tmp_path: Path
+) -> None:
+    name = f"keys-{kept_ms}"
+    eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
+    admin.create_topics([NewTopic(name, 1, 1, topic_configs={**eager, "delete.retention.ms": kept_ms})])
+    write(servers, name, [b"secret"], key=b"ann")
+    assert asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers)).may_lack_deletions == []
+    write(servers, name, [b"newer", None], key=b"ann")
+    for number in range(1_000):  # until compaction has been there
+        write(servers, name, [b"other"], key=b"bob")
+        asyncio.run(back_up(tmp_path / str(number), [name], bootstrap_servers=servers))
+        if b"newer" not in archived(tmp_path / str(number))[0]:
+            break
+    copied = asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
+    assert (copied.may_lack_deletions, copied.renamed) == ([name] * is_told, {})  # compaction cuts no log back
+    asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
+    admin.delete_topics([name])
+    restored = asyncio.run(restore(tmp_path / "nightly", [name], bootstrap_servers=servers))
+    assert restored.may_lack_deletions == [name] * is_told
+
+
+def test_a_lost_file_is_noticed_by_both_commands(servers: str, admin: Admin, tmp_path: Path) -> None:
+    admin.create_topics([NewTopic("filed", 1, 1)])
+    for value in (b"first", b"second"):
+        write(servers, "filed", [value])
+        asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
+    Archive(tmp_path).partition("filed", 0).files()[0].unlink()
+    write(servers, "filed", [b"third"])
+    (skipped,) = asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers)).skipped
+    assert "files of earlier backups are missing" in skipped
+    admin.delete_topics(["filed"])
+    assert "has lost files of filed" in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
+
+
+def test_an_unclean_election_is_noticed_if_a_marker_has_taken_the_place_of_the_last_record(
+    cluster: LocalCluster, servers: str, admin: Admin, tmp_path: Path
+) -> None:
+    partition = TopicPartition("elected", 0)
+    admin.create_topics([NewTopic("elected", 1, 2, topic_configs={"min.insync.replicas": "1"})])
+    leader = cluster.leader_of("elected")
+    assert leader is not None
+    cluster.stop_node(3 - leader)
+    write(servers, "elected", [b"lost", b"lost, too"])
+    asyncio.run(back_up(tmp_path, ["elected"], bootstrap_servers=servers))
+    cluster.kill(leader)
+    cluster.start_node(3 - leader)
+    cluster.wait_until(lambda *_: cluster.leader_of("elected") is None)
+    admin.elect_leaders([partition], unclean=True)
+    cluster.start_node(leader)
+    with Producer(bootstrap_servers=servers, transactional_id="after") as producer, producer.transaction():
+        producer.send("elected", b"committed")
+    while [each.offset for each in admin.list_offsets({partition: -1}).values() if each] != [2]:  # with the marker
+        time.sleep(0.02)
+    write(servers, "elected", [b"plain"])
+    copied = asyncio.run(back_up(tmp_path, ["elected"], bootstrap_servers=servers))
+    assert list(copied.renamed) == ["elected"]
+    assert archived(tmp_path) == [[b"committed", b"plain"], [b"lost", b"lost, too"]]
