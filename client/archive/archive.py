@@ -21,9 +21,12 @@ from ...proto.record_codec import DecodedRecord, build_batch, compression_number
 from ..security_admin import ClientQuota, StoredCredential
 from ..structs import ConsumerRecord
 
-VERSION: Final = 4
-_VERSIONS_READ: Final = (1, 2, 3, 4)
-"""Version 1 had no quotas, version 2 no folders of topics, and version 3 did not tell whether they are complete."""
+VERSION: Final = 5
+_VERSIONS_READ: Final = (1, 2, 3, 4, 5)
+"""Version 1 had no quotas, version 2 no folders of topics, version 3 did not tell whether they are complete, and
+version 4 had no leader epochs and did not count files."""
+LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
+"""They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
 CREDENTIALS: Final = "credentials.json"
 _LOCK: Final = "lock"
@@ -51,6 +54,10 @@ class ArchivedTopic:
     """When the last backup began that left nothing out."""
     file_counts: Sequence[int] = ()
     """By partition, after that backup. Fewer files mean that some were lost."""
+    end_offsets: Sequence[int] = ()
+    """By partition: how far that backup has read, also where it found no record."""
+    lifetime: Mapping[str, str] = field(default_factory=dict)
+    """The values of `LIFETIME_SETTINGS` that applied, wherever they were set."""
     may_lack_deletions: bool = False
     """True if compaction may have removed a tombstone before it was copied."""
 
@@ -205,6 +212,10 @@ class ArchivedPartition:
     def files(self) -> list[Path]:
         """The finished ones, in order."""
         return sorted(self._folder.glob("*.log"))
+
+    def size_bytes(self) -> int:
+        """Of the finished files, which are compressed."""
+        return sum(path.stat().st_size for path in self.files())
 
     def end_offset(self) -> int | None:
         """The offset after the last record, or None if there is no record. :raises CorruptRecordError: damaged"""

@@ -23,7 +23,7 @@ from ...proto.identifiers import TopicPartition
 from ..admin import AsyncAdmin
 from ..async_consumer import AsyncConsumer
 from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
-from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
 
 _POLL_MS: Final = 1_000
@@ -107,10 +107,16 @@ async def back_up(
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
-                    has_gaps = await _copy(archive, archived[topic.name], admin, consumer, topic, copied)
-                    if has_gaps and await _tombstones_may_be_gone(admin, archived[topic.name]):
+                    known = archived[topic.name]
+                    if await _tombstones_may_be_gone(archive, admin, known):
+                        # Saved first: after an interruption, the next backup would not see the gaps any more.
+                        archived[topic.name] = replace(known, may_lack_deletions=True)
+                        archive.write(replace(manifest, topics=list(archived.values())))
+                    ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
+                    if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
                         copied.may_lack_deletions.append(topic.name)
-                        archived[topic.name] = replace(archived[topic.name], may_lack_deletions=True)
+                        known = replace(known, may_lack_deletions=True)
+                    archived[topic.name] = known
                 except KafkaError as error:
                     await admin.check_connection()  # raises if the whole cluster is gone
                     copied.records = already
@@ -119,24 +125,25 @@ async def back_up(
                     copied.topics += 1
                     on_progress(f"{topic.name}: {copied.records - already} new records")
                     if len(copied.skipped) == skipped:
-                        archived[topic.name] = _completed(archive, archived[topic.name], manifest.time)
+                        archived[topic.name] = _completed(archive, known, manifest.time, ends)
             archive.write(replace(manifest, topics=list(archived.values())))
         copied.passwords = len({credential.user for credential in credentials})
         return copied
 
 
-def _completed(archive: Archive, topic: ArchivedTopic, began_at: str) -> ArchivedTopic:
-    return replace(topic, is_complete=True, complete_at=began_at, file_counts=archive.file_counts(topic))
+def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
+    counts = archive.file_counts(topic)
+    return replace(topic, is_complete=True, complete_at=began_at, file_counts=counts, end_offsets=ends)
 
 
-async def _tombstones_may_be_gone(admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
+async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
     """True if compaction had the time to remove one that was written after the last backup."""
-    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
-    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
-    if "compact" not in settings["cleanup.policy"]:
+    if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.file_counts(topic)):
         return False
     if topic.complete_at is None:
         return True
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
     passed = datetime.now(UTC) - datetime.fromisoformat(topic.complete_at)
     return passed.total_seconds() * 1000 > int(settings["delete.retention.ms"])
 
@@ -209,6 +216,7 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: st
         now,
         complete_at=before.complete_at or (time_before if before.is_complete else None),  # older versions had one time
         file_counts=before.file_counts,
+        end_offsets=before.end_offsets,
         may_lack_deletions=before.may_lack_deletions,
     )
 
@@ -242,6 +250,7 @@ async def _describe(
                 _changed(described[resource], "TOPIC"),
                 folders[topic.name],
                 is_complete=False,
+                lifetime={each.name: each.value for each in described[resource] if each.name in LIFETIME_SETTINGS},
             )
             for topic, resource in zip(topics, resources, strict=True)
         ],
@@ -281,10 +290,10 @@ async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:
 
 async def _copy(
     archive: Archive, known: ArchivedTopic, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
-) -> bool:
+) -> tuple[list[int], bool]:
     """Copies the records that are there now and not yet in the archive.
 
-    Returns whether offsets after those of earlier backups had no record.
+    Returns the end offsets, and whether offsets after the records of earlier backups had no record.
 
     :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
     :raises KafkaConfigurationError: the archive has lost files
@@ -303,8 +312,10 @@ async def _copy(
         archived = archive.partition(known.folder, partition.partition)
         has_until = archived.end_offset()
         begin = starts[partition] if has_until is None else max(has_until, starts[partition])
+        read_until = next(iter(known.end_offsets[partition.partition :]), 0)  # 0: the partition is newer
+        if has_until is not None or known.end_offsets:
+            copied.missed += max(0, starts[partition] - max(has_until or 0, read_until))
         if has_until is not None:
-            copied.missed += begin - has_until
             gaps[partition] = ends[partition] - has_until
         if begin < ends[partition]:
             files[partition], begins[partition] = archived, begin
@@ -321,7 +332,7 @@ async def _copy(
     finally:
         for archived in files.values():
             archived.abandon()
-    return any(number > 0 for number in gaps.values())
+    return [ends[partition] for partition in sorted(partitions)], any(number > 0 for number in gaps.values())
 
 
 async def _read(

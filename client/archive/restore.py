@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -13,6 +13,7 @@ from ...proto.access_control import (
     is_address,
 )
 from ...proto.errors import (
+    ClusterAuthorizationFailedError,
     ErrorCode,
     IllegalStateError,
     KafkaConfigurationError,
@@ -27,7 +28,7 @@ from ..config import REQUEST_SIZE_MAX
 from ..producer import AsyncProducer
 from ..security_admin import StoredCredential
 from ..structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
-from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 
 _WHILE_RESTORING: Final = {
     "cleanup.policy": "delete",
@@ -41,7 +42,7 @@ _WHILE_RESTORING: Final = {
 """Otherwise old records would be refused, deleted again at once, or get the time of today."""
 _PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
 """A topic can have larger records than producers send by default."""
-_KEEP_RECORDS: Final = ("log.cleanup.policy", "log.retention.bytes", "log.retention.ms")
+_KEEP_RECORDS: Final = tuple(f"log.{name}" for name in LIFETIME_SETTINGS)
 _NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}
 _UNCONFIRMED_MAX: Final = 50_000
 _LOOKS: Final = 300
@@ -112,11 +113,12 @@ async def restore(
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
         )
         differing = await _differing_settings(admin, manifest)
-        if topics or not all(topic.is_internal for topic in there.values()):
+        if topics or await _may_have_topics(admin, there.values()):
             chosen = _with_settings(chosen, before=_inherited(differing))
             restored.settings_left_out = {} if topics else differing
         elif manifest.settings:  # before the topics, or a shorter retention could delete their old records at once
             await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
+        chosen = await _with_lifetime(admin, chosen)
         if keep_records:
             chosen = _with_settings(chosen, after=_NO_RETENTION)
         places: dict[TopicPartition, list[int]] = {}
@@ -153,9 +155,48 @@ async def restore(
 
 async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str, str]:
     """The cluster-wide settings of the backup for which this cluster has other values."""
-    everywhere = ConfigResource(ConfigResourceType.BROKER, "")
-    here = {entry.name: entry.value for entry in (await admin.describe_configs([everywhere]))[everywhere]}
+    here = await _broker_settings(admin, "")
     return {name: value for name, value in manifest.settings.items() if here.get(name) != value}
+
+
+async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
+    """:raises ClusterAuthorizationFailedError: the user may not see them"""
+    resource = ConfigResource(ConfigResourceType.BROKER, name)
+    try:
+        return {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    except ClusterAuthorizationFailedError as error:
+        raise ClusterAuthorizationFailedError(
+            f"{error}. A restore needs the operation DescribeConfigs on the cluster, to see what would delete records"
+        ) from None
+
+
+async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> bool:
+    """Where there are ACLs, they may hide topics from this user."""
+    if not all(topic.is_internal for topic in visible):
+        return True
+    try:
+        return bool(await admin.describe_acls())
+    except ClusterAuthorizationFailedError:
+        return True
+    except KafkaError as error:
+        if error.error_code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        return False
+
+
+async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list[ArchivedTopic]:
+    """Topics get the retention and cleanup policy that they had as their own, if a broker has other defaults."""
+    brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
+    defaults = [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
+
+    def differing(topic: ArchivedTopic) -> dict[str, str]:
+        return {
+            name: value
+            for name, value in topic.lifetime.items()
+            if any(each.get(f"log.{name}") != value for each in defaults)
+        }
+
+    return [replace(topic, settings={**differing(topic), **topic.settings}) for topic in topics]
 
 
 def _inherited(cluster_wide: Mapping[str, str]) -> dict[str, str]:
@@ -171,7 +212,7 @@ def _with_settings(
 
 
 async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
-    """True if the topic has already lost its first records again, or they are older than its retention allows."""
+    """True if the topic has already lost its first records again, or they are older or more than it keeps."""
     partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
     resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
     settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
@@ -180,7 +221,9 @@ async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTop
     starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
     if any(start is not None and start.offset for start in starts.values()):
         return True
-    retention_ms = int(settings["retention.ms"])
+    retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
+    if any(0 <= retention_bytes < archive.partition(topic.folder, each.partition).size_bytes() for each in partitions):
+        return True
     firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
     return retention_ms >= 0 and any(each and each.timestamp < time.time() * 1000 - retention_ms for each in firsts)
 

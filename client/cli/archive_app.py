@@ -100,10 +100,11 @@ def restore(
             f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
         )
     if restored.settings_left_out:
-        pairs = shlex.join(f"{name}={value}" for name, value in sorted(restored.settings_left_out.items()))
+        pairs = [f"{name}={value}" for name, value in sorted(restored.settings_left_out.items())]
+        where = [] if bootstrap_servers is None else ["--bootstrap-servers", bootstrap_servers]
         say(
-            "This cluster has topics, so its cluster-wide settings were not changed. To give all topics those of the "
-            f"backup, run: klamm configs alter {pairs}"
+            "This cluster has topics, or ACLs that may hide some, so its cluster-wide settings were not changed. To "
+            f"give all topics those of the backup, run: klamm configs alter {shlex.join(pairs + where)}"
         )
     if restored.expired:
         say(

@@ -287,11 +287,11 @@ def test_two_backups_at_once_do_not_share_a_directory(
 ) -> None:
     copy, describe = backing_up._copy, backing_up._describe
 
-    async def begin_another_and_copy(*arguments: Any) -> None:
+    async def begin_another_and_copy(*arguments: Any) -> Any:
         monkeypatch.setattr(backing_up, "_copy", copy)
         with pytest.raises(KafkaConfigurationError, match="another backup is writing to"):
             await back_up(tmp_path, ["orders"], bootstrap_servers=source)
-        await copy(*arguments)
+        return await copy(*arguments)
 
     async def finish_another_and_describe(*arguments: Any) -> Any:
         monkeypatch.setattr(backing_up, "_describe", describe)

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import kafka
 import pytest
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
-from klamm.client.archive.archive import Archive
+from klamm.client.archive import backup as backing_up
+from klamm.client.archive.archive import Archive, Manifest
 from klamm.client.archive.backup import back_up
 from klamm.client.archive.restore import restore
 from klamm.deploy.local import LocalCluster
+from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 
 pytestmark = pytest.mark.integration
 EVERYWHERE = ConfigResource(ConfigResourceType.BROKER, "")
@@ -53,6 +57,11 @@ def write(servers: str, topic: str, values: list[bytes | None], **fields: Any) -
             producer.send(topic, value, **fields).get()
 
 
+def delete_records(cluster: LocalCluster, topic: str, before: int) -> None:
+    with closing(kafka.KafkaAdminClient(bootstrap_servers=cluster.kafka_bootstrap_servers.split(","))) as admin:
+        admin.delete_records({kafka.TopicPartition(topic, 0): before})
+
+
 def archived(folder: Path) -> list[list[bytes | None]]:
     """The values of each topic."""
     manifest = Archive(folder).read()
@@ -80,8 +89,7 @@ def test_a_backup_that_retention_overtakes_copies_the_rest_and_counts_the_gap(
 
     async def delete_afterwards(consumer: AsyncConsumer, partitions: Any) -> Any:
         starts = await beginning_offsets(consumer, partitions)
-        with closing(kafka.KafkaAdminClient(bootstrap_servers=cluster.kafka_bootstrap_servers.split(","))) as other:
-            other.delete_records({kafka.TopicPartition("overtaken", 0): 4})
+        delete_records(cluster, "overtaken", 4)
         return starts
 
     monkeypatch.setattr(AsyncConsumer, "beginning_offsets", delete_afterwards)
@@ -100,6 +108,47 @@ def test_a_restore_leaves_the_retention_of_other_topics_alone(servers: str, admi
     assert settings_of(admin, EVERYWHERE) == before
     assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "60000"
     assert "klamm configs alter log.retention.ms=60000" in said
+
+
+def test_a_restore_does_not_take_a_cluster_for_empty_if_acls_may_hide_its_topics(tmp_path: Path) -> None:
+    archive = Archive(tmp_path)
+    archive.write(Manifest("another", "2026-01-01T00:00:00+00:00", settings={"log.retention.ms": "60000"}))
+    rights = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    with LocalCluster(1, 1, combined=True, broker_config=rights, controller_config=rights) as target:
+        with Admin(bootstrap_servers=target.bootstrap_servers) as admin:
+            rule = AccessControlEntry(
+                ResourceType.TOPIC, PatternType.PREFIXED, "team-", "User:ann", "*", Operation.ALL, Permission.ALLOW
+            )
+            admin.create_acls([rule])
+        restored = asyncio.run(restore(tmp_path, bootstrap_servers=target.bootstrap_servers))
+    assert restored.settings_left_out == {"log.retention.ms": "60000"}
+
+
+def test_a_topic_keeps_its_cleanup_policy_in_a_cluster_with_another_default(
+    servers: str, admin: Admin, tmp_path: Path
+) -> None:
+    topic = ConfigResource(ConfigResourceType.TOPIC, "events")
+    admin.create_topics([NewTopic("events", 1, 1)])
+    asyncio.run(back_up(tmp_path, ["events"], bootstrap_servers=servers))
+    defaults = {"log.cleanup.policy": "compact", "log.retention.hours": "1"}
+    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=defaults) as target:
+        asyncio.run(restore(tmp_path, bootstrap_servers=target.bootstrap_servers))
+        with Admin(bootstrap_servers=target.bootstrap_servers) as other:
+            own = {each.name: each.value for each in other.describe_configs([topic])[topic] if each.source == "TOPIC"}
+    assert own == {"cleanup.policy": "delete", "retention.ms": "604800000"}
+
+
+def test_records_that_came_and_went_between_two_backups_are_counted_once(
+    cluster: LocalCluster, servers: str, admin: Admin, tmp_path: Path
+) -> None:
+    admin.create_topics([NewTopic("fleeting", 1, 1)])
+    asyncio.run(back_up(tmp_path, ["fleeting"], bootstrap_servers=servers))
+    write(servers, "fleeting", [b"gone"] * 3)
+    delete_records(cluster, "fleeting", 3)
+    assert [asyncio.run(back_up(tmp_path, ["fleeting"], bootstrap_servers=servers)).missed for _ in range(2)] == [3, 0]
 
 
 def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
@@ -125,7 +174,7 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
 
 @pytest.mark.parametrize(("kept_ms", "is_told"), [("1", True), ("86400000", False)])
 def test_tombstones_that_may_be_gone_are_told_by_both_commands(
-    kept_ms: str, is_told: bool, servers: str, admin: Admin, tmp_path: Path
+    kept_ms: str, is_told: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = f"keys-{kept_ms}"
     eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
@@ -138,6 +187,13 @@ def test_tombstones_that_may_be_gone_are_told_by_both_commands(
         asyncio.run(back_up(tmp_path / str(number), [name], bootstrap_servers=servers))
         if b"newer" not in archived(tmp_path / str(number))[0]:
             break
+    shutil.copytree(tmp_path / "nightly", tmp_path / "interrupted")
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+        patched.setattr(backing_up, "_completed", Mock(side_effect=KeyboardInterrupt))
+        asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
+    asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
+    manifest = Archive(tmp_path / "interrupted").read()
+    assert manifest is not None and manifest.topics[0].may_lack_deletions == is_told
     copied = asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
     assert (copied.may_lack_deletions, copied.renamed) == ([name] * is_told, {})  # compaction cuts no log back
     asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
