@@ -114,13 +114,13 @@ async def restore(
         )
         differing = await _differing_settings(admin, manifest)
         if topics or await _may_have_topics(admin, there.values()):
-            chosen = _with_settings(chosen, before=_inherited(differing))
+            chosen = [topic if topic.lifetime else _with_inherited(topic, differing) for topic in chosen]
             restored.settings_left_out = {} if topics else differing
         elif manifest.settings:  # before the topics, or a shorter retention could delete their old records at once
             await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
         chosen = await _with_lifetime(admin, chosen)
         if keep_records:
-            chosen = _with_settings(chosen, after=_NO_RETENTION)
+            chosen = [replace(topic, settings={**topic.settings, **_NO_RETENTION}) for topic in chosen]
         places: dict[TopicPartition, list[int]] = {}
         brokers = len((await admin.describe_cluster()).brokers)
         async with AsyncProducer(**settings | _PRODUCER) as producer:
@@ -199,16 +199,10 @@ async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list
     return [replace(topic, settings={**differing(topic), **topic.settings}) for topic in topics]
 
 
-def _inherited(cluster_wide: Mapping[str, str]) -> dict[str, str]:
-    """Topics that come without the cluster-wide settings get those as their own that keep records."""
-    return {name.removeprefix("log."): value for name, value in cluster_wide.items() if name in _KEEP_RECORDS}
-
-
-def _with_settings(
-    topics: list[ArchivedTopic], *, before: Mapping[str, str] | None = None, after: Mapping[str, str] | None = None
-) -> list[ArchivedTopic]:
-    """A topic's own settings replace those in `before`, and are replaced by those in `after`."""
-    return [replace(topic, settings={**(before or {}), **topic.settings, **(after or {})}) for topic in topics]
+def _with_inherited(topic: ArchivedTopic, cluster_wide: Mapping[str, str]) -> ArchivedTopic:
+    """Older backups do not say what applied to a topic. The cluster-wide settings of their last night come closest."""
+    inherited = {name.removeprefix("log."): value for name, value in cluster_wide.items() if name in _KEEP_RECORDS}
+    return replace(topic, settings={**inherited, **topic.settings})
 
 
 async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:

@@ -502,7 +502,8 @@ def test_old_records_are_never_left_to_a_shorter_retention(
         admin.delete_topics(["old"])
         manifest = Archive(tmp_path).read()
         assert manifest is not None
-        Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "-1"}))
+        older = replace(manifest.topics[0], lifetime={})  # as before version 5, which says what applied to each topic
+        Archive(tmp_path).write(replace(manifest, topics=[older], settings={"log.retention.ms": "-1"}))
         retentions = []
 
         def look(said: str) -> None:

@@ -103,10 +103,12 @@ def test_a_restore_leaves_the_retention_of_other_topics_alone(servers: str, admi
     admin.delete_topics(["short"])
     manifest, before = Archive(tmp_path).read(), settings_of(admin, EVERYWHERE)
     assert manifest is not None
-    Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "60000"}))
+    Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "60000"}))  # set after the topic was gone
     said = said_by("restore", str(tmp_path), servers=servers)
     assert settings_of(admin, EVERYWHERE) == before
-    assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "60000"
+    assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "604800000", (
+        "it had that"
+    )
     assert "klamm configs alter log.retention.ms=60000" in said
 
 
