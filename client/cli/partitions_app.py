@@ -235,9 +235,11 @@ def _rate(throttle: str | None) -> int | None:
 
 
 def rebalance(
-    drain: Annotated[str | None, typer.Option(metavar="BROKER", help="Move everything away from this broker.")] = None,
+    drain: Annotated[
+        list[str] | None, typer.Option(metavar="BROKER", help="Move everything away from this broker.")
+    ] = None,
     onto: Annotated[
-        str | None, typer.Option(metavar="BROKER", help="Only give this broker its share, for example a new one.")
+        list[str] | None, typer.Option(metavar="BROKER", help="Only give this broker its share, for example a new one.")
     ] = None,
     execute: Annotated[
         bool, typer.Option("--execute/--dry-run", help="Move the partitions. Default: only show what would move.")
@@ -254,12 +256,12 @@ def rebalance(
     """
     from . import rebalance as cli_rebalance
 
-    if drain is not None and onto is not None:
-        raise typer.BadParameter("use either --drain or --onto")
+    if len([*(drain or ()), *(onto or ())]) > 1:  # of a repeated option, only the last would count
+        raise typer.BadParameter("use either --drain or --onto, and for one broker at a time")
     rate = _rate(throttle)
     wanted = cli_rebalance.Wanted(
-        drain=None if drain is None else parse_node(drain, "broker", "--drain"),
-        onto=None if onto is None else parse_node(onto, "broker", "--onto"),
+        drain=parse_node(drain[0], "broker", "--drain") if drain else None,
+        onto=parse_node(onto[0], "broker", "--onto") if onto else None,
     )
     with client_errors():
         cli_rebalance.rebalance(bootstrap_servers, wanted, execute, at_once, rate, as_json)

@@ -82,6 +82,8 @@ def test_partitions_are_distributed_again(cluster: LocalCluster) -> None:
         sizes = [folder.log_sizes.get(TopicPartition("crowded", 0), 0) for folder in admin.describe_log_dirs().values()]
         assert sum(size > 0 for size in sizes) == 2
         assert "be copied." in run("rebalance", cluster)
+        twice = run_klamm("rebalance", "--drain", "1", "--drain", "2", "--bootstrap-servers", cluster.bootstrap_servers)
+        assert twice.returncode == 2
         assert "All replicas are in place." in run("rebalance --execute --throttle 50MB", cluster)
         assert "No partition is moving." in run("partitions reassignments", cluster)
         replicas = [partition.replicas for partition in admin.describe_topics(["crowded"])[0].partitions]
