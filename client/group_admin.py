@@ -7,7 +7,7 @@ the responses of all brokers.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, TypeVar
 
 from ..proto import broker_pb2 as pb
@@ -60,14 +60,23 @@ class AsyncGroupAdmin:
         raise NotImplementedError
 
     async def list_consumer_groups(
-        self, states: Collection[str] = (), types: Collection[str] = ()
+        self, states: Collection[str] = (), types: Collection[str] = (), *, complete: bool = False
     ) -> list[GroupListing]:
         """Returns all groups, or those in some states ("Stable", "Empty", ...) or of some types ("classic",
         "consumer").
+
+        As in Kafka, groups are left out while they have no coordinator. With `complete`, it waits until all have one.
+
+        :raises KafkaTimeoutError: some had none in time
         """
         request = pb.ListGroupsRequest(states=list(states), types=list(types))
         answers: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
-            self._client(), "ListGroups", request, "groups", self._config.request_timeout_ms
+            self._client(),
+            "ListGroups",
+            request,
+            "groups",
+            self._config.request_timeout_ms,
+            _unserved if complete else lambda _: None,
         )
         # While a group moves to another coordinator, both brokers may list it.
         found = {group.group_id: group for answer in answers.values() for group in answer.groups}
@@ -291,3 +300,14 @@ def _raise(error_code: int, message: str, what: str) -> None:
     if error_code:
         code = ErrorCode.of(error_code)
         raise error_for(code, f"{what}: {message or code.message}")
+
+
+def _unserved(answers: Sequence[pb.ListGroupsResponse]) -> KafkaError | None:
+    """The error if the groups of some partition of the offsets topic are in none of the answers."""
+    if not all(answer.HasField("partition_count") for answer in answers):
+        return None  # an older broker does not tell
+    served = {number for answer in answers for number in answer.served_partitions}
+    missing = sorted(set(range(max((answer.partition_count for answer in answers), default=0))) - served)
+    if not missing:
+        return None
+    return error_for(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"no broker serves __consumer_offsets-{missing[0]}")

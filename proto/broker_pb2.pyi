@@ -2436,20 +2436,31 @@ class ListGroupsResponse(_message.Message):
 
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    SERVED_PARTITIONS_FIELD_NUMBER: _builtins.int
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
+    partition_count: _builtins.int
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedGroup]: ...
+    @_builtins.property
+    def served_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The partitions of __consumer_offsets whose groups these are, and how many there are in all. Older brokers tell neither."""
+
     def __init__(
         self,
         *,
         error_code: _builtins.int = ...,
         groups: _abc.Iterable[Global___ListedGroup] | None = ...,
+        served_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        partition_count: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count", "partition_count", b"partition_count"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "groups", b"groups"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count", "error_code", b"error_code", "groups", b"groups", "partition_count", b"partition_count", "served_partitions", b"served_partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__partition_count: _TypeAlias = _typing.Literal["partition_count"]  # noqa: Y015
+    _WhichOneofArgType__partition_count: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__partition_count) -> _WhichOneofReturnType__partition_count | None: ...
 
 Global___ListGroupsResponse: _TypeAlias = ListGroupsResponse  # noqa: Y015
 

@@ -163,9 +163,11 @@ class ClientGroups:
 
     # --- lists, descriptions, deletion -----------------------------------------------------------------------
 
-    async def list_groups(self, states: Collection[str], types: Collection[str]) -> tuple[ErrorCode, list[ListedGroup]]:
+    async def list_groups(
+        self, states: Collection[str], types: Collection[str], served: set[int] | None = None
+    ) -> tuple[ErrorCode, list[ListedGroup]]:
         """Who may describe the cluster sees all groups; others see those that they may describe."""
-        error, groups = await self._groups.list_groups(states, types)
+        error, groups = await self._groups.list_groups(states, types, served)
         client = self._client
         if client.is_free or client.may(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
             return error, groups

@@ -310,23 +310,27 @@ class GroupCoordinator(Coordinator[GroupShard]):
             for group_id in shard.offsets.group_ids():
                 yield group_id, shard.offsets.committed(group_id)
 
-    async def list_groups(self, states: Collection[str], types: Collection[str]) -> tuple[ErrorCode, list[ListedGroup]]:
+    async def list_groups(
+        self, states: Collection[str], types: Collection[str], served: set[int] | None = None
+    ) -> tuple[ErrorCode, list[ListedGroup]]:
         """All groups that this broker coordinates, in one of the states and of one of the types; none named: any.
 
-        COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded.
+        COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded. The partitions of the offsets topic whose groups are
+        in the list are added to `served`.
         """
         if self._down:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE, []
         wanted_states = {state.lower() for state in states}
         wanted_types = {kind.lower() for kind in types}
-        answers = await ask_each(
-            tuple(self._shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types)
-        )
+        shards = dict(self._shards)
+        answers = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
         groups: list[ListedGroup] = []
-        for error, listed in answers:
+        for number, (error, listed) in zip(shards, answers, strict=True):
             if error not in (ErrorCode.NONE, ErrorCode.NOT_COORDINATOR):
                 return error, []
             groups.extend(listed)
+            if served is not None and error is ErrorCode.NONE:
+                served.add(number)
         return ErrorCode.NONE, groups
 
     async def describe_groups(self, group_ids: Sequence[str]) -> list[DescribedGroup]:

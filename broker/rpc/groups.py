@@ -37,6 +37,7 @@ from ..groups.group_request import (
     SyncRequest,
     TransactionOffsetCommitRequest,
 )
+from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..replication.transactions.membership import ProducerTransaction
 from .clients import ServedParts
 from .errors import Context, check_count
@@ -276,9 +277,13 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     async def ListGroups(
         self, request: broker_pb2.ListGroupsRequest, context: Context
     ) -> broker_pb2.ListGroupsResponse:
-        error, groups = await self._parts.seen_by(context).groups.list_groups(request.states, request.types)
+        served: set[int] = set()
+        error, groups = await self._parts.seen_by(context).groups.list_groups(request.states, request.types, served)
+        offsets_topic = self._image().topics.get(OFFSETS_TOPIC)
         return broker_pb2.ListGroupsResponse(
             error_code=error,
+            served_partitions=sorted(served),
+            partition_count=0 if offsets_topic is None else len(offsets_topic.partitions),
             groups=[
                 broker_pb2.ListedGroup(
                     group_id=group.group_id,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ...proto.errors import KafkaError, KafkaTimeoutError, error_for
@@ -13,9 +14,16 @@ _CALL_TIMEOUT_MS: Final = 3000
 
 
 async def ask_every_broker(
-    cluster: ClusterClient, name: str, request: Any, what: str, timeout_ms: float
+    cluster: ClusterClient,
+    name: str,
+    request: Any,
+    what: str,
+    timeout_ms: float,
+    lacking: Callable[[Sequence[Any]], KafkaError | None] = lambda _: None,
 ) -> dict[int, Any]:
     """Returns the responses of all live brokers, by broker id. If one of them cannot answer yet, all are asked again.
+
+    They are also asked again while `lacking` finds a retriable error in their responses together.
 
     :raises KafkaTimeoutError: one could not answer in time; `what` says what was asked for
     :raises KafkaError: a retry would not help
@@ -26,7 +34,7 @@ async def ask_every_broker(
         await cluster.refresh()
         broker_ids = list(cluster.cache.brokers)
         answers = await asyncio.gather(*(_ask(cluster, broker_id, name, request) for broker_id in broker_ids))
-        error = next((answer for answer in answers if isinstance(answer, KafkaError)), None)
+        error = next((answer for answer in answers if isinstance(answer, KafkaError)), None) or lacking(answers)
         if error is None:
             return dict(zip(broker_ids, answers, strict=True))
         if not error.retriable:
