@@ -24,7 +24,7 @@ from ..structs import ConsumerRecord
 VERSION: Final = 5
 _VERSIONS_READ: Final = (1, 2, 3, 4, 5)
 """Version 1 had no quotas, version 2 no folders of topics, version 3 did not tell whether they are complete, and
-version 4 had no leader epochs and did not count files."""
+version 4 had no leader epochs and did not know the sizes of files."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
@@ -52,8 +52,8 @@ class ArchivedTopic:
     """False if the last backup of it was interrupted, or had to leave a partition out."""
     complete_at: str | None = None
     """When the last backup began that left nothing out."""
-    file_counts: Sequence[int] = ()
-    """By partition, after that backup. Fewer files mean that some were lost."""
+    sizes_bytes: Sequence[int] = ()
+    """Of the files of each partition, after that backup. Less means that some were lost or cut short."""
     end_offsets: Sequence[int] = ()
     """By partition: how far that backup has read, also where it found no record."""
     lifetime: Mapping[str, str] = field(default_factory=dict)
@@ -77,6 +77,8 @@ class Manifest:
     quotas: list[dict[str, Any]] = field(default_factory=list)
     users: list[str] = field(default_factory=list)
     """Only their names. What is stored of their passwords has a file of its own."""
+    has_old_offsets: bool = False
+    """True if the last backup could not read those of groups, so that `groups` is from an earlier one, or empty."""
 
     def access_control_entries(self) -> list[AccessControlEntry]:
         """:raises KeyError: one of `acls` lacks a field, or has an unknown value"""
@@ -185,13 +187,13 @@ class Archive:
         else:
             path.unlink(missing_ok=True)
 
-    def file_counts(self, topic: ArchivedTopic) -> list[int]:
-        """How many files each partition has now."""
-        return [len(self.partition(topic.folder, number).files()) for number in range(topic.partitions)]
+    def sizes_bytes(self, topic: ArchivedTopic) -> list[int]:
+        """Of the files that each partition has now."""
+        return [self.partition(topic.folder, number).size_bytes() for number in range(topic.partitions)]
 
     def lacks_files(self, topic: ArchivedTopic) -> bool:
-        """True if a backup has written files that are not there, as in a copy of the directory that was cut short."""
-        return any(now < then for now, then in zip(self.file_counts(topic), topic.file_counts, strict=False))
+        """True if a backup has written more than is there, as in a copy of the directory that was cut short."""
+        return any(now < then for now, then in zip(self.sizes_bytes(topic), topic.sizes_bytes, strict=False))
 
     def partition(self, folder: str, partition: int) -> ArchivedPartition:
         """`folder` is that of the topic."""

@@ -16,6 +16,7 @@ from ...proto.errors import (
     ErrorCode,
     KafkaConfigurationError,
     KafkaError,
+    KafkaTimeoutError,
     OffsetOutOfRangeError,
     UnknownTopicOrPartitionError,
 )
@@ -88,7 +89,7 @@ async def back_up(
         copied = Copied(renamed=_created_again(before, chosen))
         before = _with_new_names(before, copied.renamed)
         try:
-            now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen))
+            now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen), copied)
         except ClusterAuthorizationFailedError as error:
             raise ClusterAuthorizationFailedError(f"{error}. {_RIGHTS}") from None
         copied.may_lack_topics = bool(now.acls) and not topics and not with_credentials  # that takes a super user
@@ -132,13 +133,13 @@ async def back_up(
 
 
 def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
-    counts = archive.file_counts(topic)
-    return replace(topic, is_complete=True, complete_at=began_at, file_counts=counts, end_offsets=ends)
+    sizes = archive.sizes_bytes(topic)
+    return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes, end_offsets=ends)
 
 
 async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
     """True if compaction had the time to remove one that was written after the last backup."""
-    if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.file_counts(topic)):
+    if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.sizes_bytes(topic)):
         return False
     if topic.complete_at is None:
         return True
@@ -196,7 +197,8 @@ def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
     if before is None:
         return now
     names = {topic.name for topic in now.topics}
-    groups = {group: [row for row in rows if row[0] not in names] for group, rows in before.groups.items()}
+    renewed = set() if now.has_old_offsets else names
+    groups = {group: [row for row in rows if row[0] not in renewed] for group, rows in before.groups.items()}
     for group, rows in now.groups.items():
         groups[group] = sorted([*groups.get(group, ()), *rows])
     earlier = {topic.folder: topic for topic in before.topics}
@@ -215,7 +217,7 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: st
     return replace(
         now,
         complete_at=before.complete_at or (time_before if before.is_complete else None),  # older versions had one time
-        file_counts=before.file_counts,
+        sizes_bytes=before.sizes_bytes,
         end_offsets=before.end_offsets,
         may_lack_deletions=before.may_lack_deletions,
     )
@@ -226,15 +228,15 @@ def _name(topic: ArchivedTopic) -> str:
 
 
 async def _describe(
-    admin: AsyncAdmin, cluster_id: str, topics: list[TopicInfo], folders: Mapping[str, str]
+    admin: AsyncAdmin, cluster_id: str, topics: list[TopicInfo], folders: Mapping[str, str], copied: Copied
 ) -> Manifest:
-    names = {topic.name for topic in topics}
-    groups = {}
-    for listing in await admin.list_consumer_groups():
-        offsets = await admin.list_consumer_group_offsets(listing.group_id)
-        rows = [(name, number, each.offset) for (name, number), each in offsets.items() if name in names]
-        if rows:
-            groups[listing.group_id] = sorted(rows)
+    try:
+        groups = await _offsets(admin, {topic.name for topic in topics})
+    except KafkaError as error:
+        if not error.retriable and not isinstance(error, KafkaTimeoutError):
+            raise
+        groups = None
+        copied.skipped.append(f"the offsets of groups: {error}")
     everywhere = ConfigResource(ConfigResourceType.BROKER, "")
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
     described = await admin.describe_configs([everywhere, *resources])
@@ -255,11 +257,23 @@ async def _describe(
             for topic, resource in zip(topics, resources, strict=True)
         ],
         settings=_changed(described[everywhere], "CLUSTER"),
-        groups=groups,
+        groups=groups or {},
+        has_old_offsets=groups is None,
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
         users=sorted({each.user for each in await admin.describe_user_scram_credentials()}),
     )
+
+
+async def _offsets(admin: AsyncAdmin, topics: Collection[str]) -> dict[str, list[tuple[str, int, int]]]:
+    """:raises KafkaError: some group has no coordinator. Left out, it would lose its offsets of earlier backups, too"""
+    groups = {}
+    for listing in await admin.list_consumer_groups(complete=True):
+        offsets = await admin.list_consumer_group_offsets(listing.group_id)
+        rows = [(name, number, each.offset) for (name, number), each in offsets.items() if name in topics]
+        if rows:
+            groups[listing.group_id] = sorted(rows)
+    return groups
 
 
 def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:

@@ -64,6 +64,7 @@ class Restored:
     passwords: int = 0  # of how many users
     users: list[str] = field(default_factory=list)  # who needs a new password
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
+    has_old_offsets: bool = False  # the last backup could not read those of groups
     lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
     may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
     expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
@@ -109,6 +110,7 @@ async def restore(
                 await _check_times(archive, admin, topic, done[topic.name])
         restored = Restored(
             incomplete=[topic.name for topic in chosen if not topic.is_complete],
+            has_old_offsets=manifest.has_old_offsets,
             lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
         )
@@ -362,7 +364,7 @@ async def _confirm(
 async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collection[str]) -> None:
     """:raises KafkaConfigurationError: a group with offsets in one of these topics has members"""
     wanted = [group_id for group_id, rows in manifest.groups.items() if any(row[0] in topics for row in rows)]
-    known = {listing.group_id for listing in await admin.list_consumer_groups()}
+    known = {listing.group_id for listing in await admin.list_consumer_groups(complete=bool(wanted))}
     described = await admin.describe_consumer_groups([group_id for group_id in wanted if group_id in known])
     busy = sorted(group_id for group_id, group in described.items() if group.members)
     if busy:

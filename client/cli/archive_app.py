@@ -116,6 +116,8 @@ def restore(
             f"In {', '.join(restored.may_lack_deletions)}, keys may be back that were deleted: two backups were "
             "further apart than delete.retention.ms."
         )
+    if restored.has_old_offsets:
+        say("The last backup could not read the offsets of groups. They are those of an earlier one, if there was one.")
     if restored.lack_files:
         say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
     if restored.incomplete:
@@ -128,7 +130,7 @@ def restore(
             f"{restored.acls_left_out} ACLs were left out, because this cluster does not check any. To get them back, "
             "set authorizer.class.name for all nodes, and run this command again"
         )
-    if restored.incomplete or restored.lack_files:
+    if restored.incomplete or restored.lack_files or restored.has_old_offsets:
         fail("The backup is not complete. If its cluster is still there, back it up again")
 
 

@@ -209,12 +209,30 @@ def test_a_lost_file_is_noticed_by_both_commands(servers: str, admin: Admin, tmp
     for value in (b"first", b"second"):
         write(servers, "filed", [value])
         asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
-    Archive(tmp_path).partition("filed", 0).files()[0].unlink()
+    Archive(tmp_path).partition("filed", 0).files()[0].write_bytes(b"")
     write(servers, "filed", [b"third"])
     (skipped,) = asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers)).skipped
     assert "files of earlier backups are missing" in skipped
     admin.delete_topics(["filed"])
     assert "has lost files of filed" in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
+
+
+def test_offsets_of_groups_without_a_coordinator_stay_in_the_backup(tmp_path: Path) -> None:
+    settings = {"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "2"}
+    with LocalCluster(brokers=2, controllers=1, broker_config=settings) as cluster:
+        servers = cluster.bootstrap_servers
+        with Admin(bootstrap_servers=servers) as admin:
+            admin.create_topics([NewTopic("read", replica_assignments={0: [1]})])
+            for group_id in "ab":  # one in each partition
+                admin.alter_consumer_group_offsets(group_id, {("read", 0): 0})
+        asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
+        cluster.stop_node(2)
+        write(servers, "read", [b"new"])
+        copied = asyncio.run(back_up(tmp_path, bootstrap_servers=servers, request_timeout_ms=4_000))
+    manifest = Archive(tmp_path).read()
+    assert manifest is not None
+    assert (sorted(manifest.groups), manifest.has_old_offsets) == (["a", "b"], True)
+    assert copied.skipped[0].startswith("the offsets of groups") and "no broker serves" in copied.skipped[0]
 
 
 def test_an_unclean_election_is_noticed_if_a_marker_has_taken_the_place_of_the_last_record(
