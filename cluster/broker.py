@@ -42,6 +42,12 @@ class BrokerRegistration:
     transaction_version: int = 0  # the highest level of transaction.version it serves; 0: it knows no transactions
     metadata_version: int = 0  # which records it understands; see METADATA_VERSION
     in_maintenance: bool = False  # leads nothing that another replica in sync can lead
+    worker_of: BrokerId | None = None  # the broker that has started this one, on its own machine
+
+    @property
+    def node_id(self) -> BrokerId:
+        """The `node.id` in its configuration file. Brokers with the same one fail together (rule 30)."""
+        return self.broker_id if self.worker_of is None else self.worker_of
 
     @property
     def active(self) -> bool:
@@ -72,6 +78,7 @@ class BrokerRegistration:
             transaction_version=record.transaction_version,
             metadata_version=record.metadata_version,
             in_maintenance=record.in_maintenance,
+            worker_of=BrokerId(record.worker_of) if record.HasField("worker_of") else None,
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
@@ -92,5 +99,6 @@ class BrokerRegistration:
                 transaction_version=self.transaction_version,
                 metadata_version=self.metadata_version,
                 in_maintenance=self.in_maintenance,
+                worker_of=self.worker_of,
             )
         )

@@ -171,6 +171,21 @@ class MetadataImage:
         broker = self.brokers.get(broker_id)
         return broker is not None and broker.active
 
+    def node_of(self, broker_id: BrokerId) -> BrokerId:
+        """The broker whose worker this one is, or else itself."""
+        broker = self.brokers.get(broker_id)
+        return broker_id if broker is None else broker.node_id
+
+    @property
+    def workers(self) -> dict[BrokerId, BrokerId]:
+        """For each registered worker, the broker that has started it."""
+        return {each.broker_id: each.worker_of for each in self.brokers.values() if each.worker_of is not None}
+
+    @property
+    def node_count(self) -> int:
+        """The number of registered brokers, each counted once with all its workers. No partition has more replicas."""
+        return len({broker.node_id for broker in self.brokers.values()})
+
     @property
     def transaction_version(self) -> int:
         """The level of Kafka's feature transaction.version that every registered broker serves.

@@ -613,6 +613,7 @@ class BrokerDescription(_message.Message):
     ENDPOINTS_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     IN_MAINTENANCE_FIELD_NUMBER: _builtins.int
+    WORKER_OF_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     host: _builtins.str
     """GRPC endpoint"""
@@ -622,6 +623,8 @@ class BrokerDescription(_message.Message):
     fenced: _builtins.bool
     in_controlled_shutdown: _builtins.bool
     in_maintenance: _builtins.bool
+    worker_of: _builtins.int
+    """the broker that has started this one as its worker"""
     @_builtins.property
     def endpoints(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.Endpoint]: ...
     @_builtins.property
@@ -641,12 +644,15 @@ class BrokerDescription(_message.Message):
         endpoints: _abc.Iterable[_metadata_pb2.Endpoint] | None = ...,
         disk: _controller_pb2.BrokerDisk | None = ...,
         in_maintenance: _builtins.bool = ...,
+        worker_of: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "disk", b"disk", "worker_of", b"worker_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk", b"disk", "endpoints", b"endpoints", "fenced", b"fenced", "host", b"host", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "port", b"port", "rack", b"rack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk", b"disk", "endpoints", b"endpoints", "fenced", b"fenced", "host", b"host", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "port", b"port", "rack", b"rack", "worker_of", b"worker_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
+    _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__worker_of) -> _WhichOneofReturnType__worker_of | None: ...
 
 Global___BrokerDescription: _TypeAlias = BrokerDescription  # noqa: Y015
 

@@ -425,6 +425,7 @@ class RegisterBrokerCommand(_message.Message):
     KEEPS_LAST_COPIES_FIELD_NUMBER: _builtins.int
     TRANSACTION_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
+    WORKER_OF_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     incarnation_id: _builtins.bytes
     cluster_id: _builtins.str
@@ -445,6 +446,8 @@ class RegisterBrokerCommand(_message.Message):
     """The highest level of Kafka's feature transaction.version that the broker serves; 0: it knows no transactions."""
     metadata_version: _builtins.int
     """Which records the broker understands (cluster/broker.py); 0: none of access control, users and quotas."""
+    worker_of: _builtins.int
+    """The broker whose worker this is (`num.workers`). Ignored before metadata.version 27, so no worker registers then."""
     @_builtins.property
     def endpoints(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.Endpoint]: ...
     def __init__(
@@ -462,14 +465,20 @@ class RegisterBrokerCommand(_message.Message):
         keeps_last_copies: _builtins.bool = ...,
         transaction_version: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
+        worker_of: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "killed_broker_epoch", b"killed_broker_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "_worker_of", b"_worker_of", "killed_broker_epoch", b"killed_broker_epoch", "worker_of", b"worker_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "endpoints", b"endpoints", "incarnation_id", b"incarnation_id", "keeps_last_copies", b"keeps_last_copies", "killed_broker_epoch", b"killed_broker_epoch", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "previous_broker_epoch", b"previous_broker_epoch", "previous_incarnation_alive", b"previous_incarnation_alive", "rack", b"rack", "transaction_version", b"transaction_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "_worker_of", b"_worker_of", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "endpoints", b"endpoints", "incarnation_id", b"incarnation_id", "keeps_last_copies", b"keeps_last_copies", "killed_broker_epoch", b"killed_broker_epoch", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "previous_broker_epoch", b"previous_broker_epoch", "previous_incarnation_alive", b"previous_incarnation_alive", "rack", b"rack", "transaction_version", b"transaction_version", "worker_of", b"worker_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__killed_broker_epoch: _TypeAlias = _typing.Literal["killed_broker_epoch"]  # noqa: Y015
     _WhichOneofArgType__killed_broker_epoch: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch"]  # noqa: Y015
+    _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
+    _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__killed_broker_epoch) -> _WhichOneofReturnType__killed_broker_epoch | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__worker_of) -> _WhichOneofReturnType__worker_of | None: ...
 
 Global___RegisterBrokerCommand: _TypeAlias = RegisterBrokerCommand  # noqa: Y015
 

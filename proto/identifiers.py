@@ -38,6 +38,11 @@ KAFKA_LISTENER: Final = "KAFKA"
 NODES_LISTENER: Final = "NODES"
 """Where a broker serves other brokers, if not at GRPC."""
 
+WORKERS_MAX: Final = 100
+"""Of one broker, itself included. The default ports of its listeners are this far apart."""
+WORKER_ID_STEP: Final = 1_000
+"""The workers of broker 2 are the brokers 1002, 2002 and so on."""
+
 MAX_TOPIC_NAME_LENGTH: Final = 249
 
 GRPC_MESSAGE_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -66,6 +71,11 @@ class TopicIdPartition(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.topic_id}-{self.partition}"
+
+
+def worker_ids(node_id: int, count: int) -> tuple[BrokerId, ...]:
+    """The ids of the processes that a broker with `num.workers=count` starts. Its own is not among them."""
+    return tuple(BrokerId(node_id + number * WORKER_ID_STEP) for number in range(1, count))
 
 
 def told_topic_id(data: bytes) -> TopicId | None:

@@ -106,6 +106,7 @@ class RegisterBrokerRecord(_message.Message):
     TRANSACTION_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
     IN_MAINTENANCE_FIELD_NUMBER: _builtins.int
+    WORKER_OF_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     incarnation_id: _builtins.bytes
     """16 bytes, new at each process start"""
@@ -122,6 +123,8 @@ class RegisterBrokerRecord(_message.Message):
     """as in RegisterBrokerCommand"""
     in_maintenance: _builtins.bool
     """survives restarts; only from metadata.version 25 on"""
+    worker_of: _builtins.int
+    """as in RegisterBrokerCommand"""
     @_builtins.property
     def endpoints(self) -> _containers.RepeatedCompositeFieldContainer[Global___Endpoint]: ...
     def __init__(
@@ -138,12 +141,15 @@ class RegisterBrokerRecord(_message.Message):
         transaction_version: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
         in_maintenance: _builtins.bool = ...,
+        worker_of: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "worker_of", b"worker_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "endpoints", b"endpoints", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "incarnation_id", b"incarnation_id", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "rack", b"rack", "transaction_version", b"transaction_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "endpoints", b"endpoints", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "incarnation_id", b"incarnation_id", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "rack", b"rack", "transaction_version", b"transaction_version", "worker_of", b"worker_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
+    _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__worker_of) -> _WhichOneofReturnType__worker_of | None: ...
 
 Global___RegisterBrokerRecord: _TypeAlias = RegisterBrokerRecord  # noqa: Y015
 

@@ -76,7 +76,7 @@ class StateTopic:
         config = self._config
         factor = config.replication_factor
         if factor is None:  # not the cluster's default: other topics may be meant to have a single replica
-            factor = default_replication_factor(len(self._image().brokers))
+            factor = default_replication_factor(self._image().node_count)
         topic = CreatableTopic(
             name=config.name,
             num_partitions=config.partition_count,

@@ -206,7 +206,7 @@ class ConfigDescriber:
 
     def _state_topic_default(self, image: MetadataImage, name: str) -> str | None:
         """The default of a coordinator topic's setting that depends on the cluster; None for other settings."""
-        replication_factor = str(default_replication_factor(len(image.brokers)))
+        replication_factor = str(default_replication_factor(image.node_count))
         if name in _STATE_REPLICATION_FACTORS:
             return replication_factor
         if name != _TRANSACTIONS_MIN_ISR:
@@ -267,7 +267,7 @@ def _cluster_default(image: MetadataImage, key: ConfigKey) -> str | None:
     """The default as text. It may depend on the number of brokers."""
     if key.default is not None:
         return key.default
-    replication_factor = default_replication_factor(len(image.brokers))
+    replication_factor = default_replication_factor(image.node_count)
     if key.name == "default.replication.factor":
         return str(replication_factor)
     return _default_min_insync_replicas(replication_factor)

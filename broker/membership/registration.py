@@ -24,6 +24,7 @@ class Registration:
     log_dir_lost: bool = False  # the operator says that the broker's former log folder is gone for good
     transaction_version: int = TRANSACTION_VERSION
     metadata_version: int = METADATA_VERSION
+    worker_of: BrokerId | None = None
 
     def command(self, previous: BrokerEpoch | None, killed: BrokerEpoch | None) -> Command:
         """The command that registers the broker. See `BrokerLifecycle.start` for the epochs `previous` and `killed`."""
@@ -43,6 +44,7 @@ class Registration:
                 keeps_last_copies=not self.log_dir_lost,
                 transaction_version=self.transaction_version,
                 metadata_version=self.metadata_version,
+                worker_of=self.worker_of,
             )
         )
 

@@ -25,7 +25,7 @@ _OF_LEADERS: Final[tuple[tuple[str, str, OfLeader], ...]] = (
     (
         "kafka_cluster_partition_atminisr",
         "1 if the partition has just as many in-sync replicas as min.insync.replicas.",
-        lambda _, leader: int(len(leader.state.isr.committed) == leader.state.min_isr),
+        lambda _, leader: int(leader.state.in_sync_count == leader.state.min_isr),
     ),
     (
         "kafka_cluster_partition_underreplicated",
@@ -111,7 +111,7 @@ def replica_families(partitions: Partitions) -> Iterator[Family]:
     yield gauge(
         f"{prefix}atminisrpartitioncount",
         "Partitions that this broker leads and that can lose no further in-sync replica for acks=all.",
-        sum(len(leader.state.isr.committed) == leader.state.min_isr for _, leader in led),
+        sum(leader.state.in_sync_count == leader.state.min_isr for _, leader in led),
     )
     yield gauge(
         f"{prefix}offlinereplicacount",

@@ -71,6 +71,9 @@ class LeaderHost(Protocol):
     def active_brokers(self) -> Mapping[BrokerId, BrokerEpoch]: ...
 
     @property
+    def workers(self) -> Mapping[BrokerId, BrokerId]: ...
+
+    @property
     def clock(self) -> Clock: ...
 
     @property

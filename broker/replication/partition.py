@@ -174,6 +174,7 @@ class Partition:
                     partition_epoch=image.partition_epoch,
                     min_isr=self._min_isr(),
                     now_ms=now_ms,
+                    workers=self._workers_among(image),
                 )
             )
             self.host.unsettled(self.leader)
@@ -204,6 +205,7 @@ class Partition:
             active_brokers=self.host.active_brokers,
             lag_time_max_ms=self.host.replica_lag_time_max_ms,
             now_ms=now_ms,
+            workers=self._workers_among(image),
         )
         self.leader = LeaderReplica(
             self.host,
@@ -385,6 +387,13 @@ class Partition:
             self._offer_again_ms = 0  # the high watermark waits for it again
             if self.waits_for_space and self.leader is None:
                 self._offer_role(DiskFullError("the broker's disk is full"))
+
+    def _workers_among(self, image: PartitionImage) -> dict[BrokerId, BrokerId] | None:
+        """A copy that belongs to this ISR: a worker may be unregistered before the leader hears that it has left."""
+        if not image.reassigning:
+            return None
+        workers = self.host.workers
+        return {replica: workers[replica] for replica in image.replicas if replica in workers}
 
     def _min_isr(self) -> int:
         return self.config.effective_min_insync_replicas(self.replication_factor)

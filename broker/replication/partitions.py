@@ -79,6 +79,7 @@ class Partitions:
         self.replica_lag_time_max_ms: Final = replica_lag_time_max_ms
         self.validates_records: Final = validates_records
         self.active_brokers: Final[dict[BrokerId, BrokerEpoch]] = {}
+        self.workers: dict[BrokerId, BrokerId] = {}  # of the whole cluster, with the broker that has started each
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
         self.traffic: Final = Traffic()
@@ -364,6 +365,7 @@ class Partitions:
             leader.carry_out(leader.state.brokers_changed(self.clock.monotonic_ms()))
 
     def _take_brokers(self, image: MetadataImage) -> None:
+        self.workers = image.workers
         self.active_brokers.clear()
         self.active_brokers.update(
             (broker.broker_id, broker.broker_epoch) for broker in image.brokers.values() if broker.active

@@ -175,7 +175,7 @@ class Appender:
             partition.traffic.produce_failed()
             return ProduceOutcome(ErrorCode.INVALID_REQUIRED_ACKS, ErrorCode.INVALID_REQUIRED_ACKS.message), None, None
         if acks == ACKS_ALL and state.under_min_isr:
-            message = f"{len(state.isr.committed)} in sync, min.insync.replicas is {state.min_isr}"
+            message = f"{state.in_sync_count} in sync, min.insync.replicas is {state.min_isr}"
             return self._refuse(request, ErrorCode.NOT_ENOUGH_REPLICAS, message, now_ms), None, None
         if self._workarounds.active and (refused := self._workarounds.before_append(request, partition, now_ms)):
             partition.traffic.produce_failed()

@@ -27,6 +27,7 @@ def describe_broker(broker: BrokerRegistration, disk: BrokerDisk | None = None) 
         fenced=broker.fenced,
         in_controlled_shutdown=broker.in_controlled_shutdown,
         in_maintenance=broker.in_maintenance,
+        worker_of=broker.worker_of,
         endpoints=[
             metadata_pb2.Endpoint(name=name, host=endpoint.host, port=endpoint.port)
             for name, endpoint in sorted(broker.endpoints.items())

@@ -25,6 +25,14 @@ def replicas_error(
             )
     if len(set(replicas)) != len(replicas):
         return _invalid("The manual partition assignment includes a broker more than once.")
+    by_node: dict[BrokerId, int] = {}
+    for broker_id in replicas:
+        other = by_node.setdefault(image.node_of(BrokerId(broker_id)), broker_id)
+        if other != broker_id:
+            return _invalid(
+                f"The manual partition assignment includes the brokers {other} and {broker_id}, which are workers on "
+                "one machine and would fail together."
+            )
     if replication_factor is not None and len(replicas) != replication_factor:
         return _invalid(
             f"The manual partition assignment includes a partition with {len(replicas)} replica(s), but this is not "

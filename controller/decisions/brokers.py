@@ -35,6 +35,7 @@ from .decision_version import (
     LAST_COPIES_KEPT,
     SECURITY_KEPT,
     TRANSACTIONS_ANNOUNCED,
+    WORKERS_KNOWN,
 )
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import BROKERS_MAX, ENDPOINTS_PER_BROKER_MAX, NAME_LENGTH_MAX
@@ -61,7 +62,7 @@ def decide_register_broker(
 ) -> ControllerResult:
     """Registers a broker process. It may send the command again if it missed the response."""
     existing = image.brokers.get(BrokerId(command.broker_id))
-    error = _registration_error(image, command, existing)
+    error = _registration_error(image, command, existing) or _worker_error(image, command, existing, version)
     if error is not None:
         return refused(error.error_code, error.message)
     if existing is not None and existing.incarnation_id == command.incarnation_id:
@@ -84,13 +85,15 @@ def decide_register_broker(
     records = _records_of_new_incarnation(image, command, existing, version)
     # The epoch is the offset of the registration record. So it grows, and a broker knows when it has replayed it.
     broker_epoch = BrokerEpoch(image.end_offset + len(records))
+    worker_of = _worker_of(command, version)
+    before = existing if existing is not None or worker_of is None else image.brokers.get(worker_of)
     registered = _registration_record(
         command,
         version,
         broker_epoch,
         fenced=True,
         in_controlled_shutdown=False,
-        in_maintenance=existing is not None and existing.in_maintenance,
+        in_maintenance=before is not None and before.in_maintenance,
     )
     records.append(registered)
     return _registered(image, records, broker_epoch)
@@ -130,6 +133,41 @@ def _registration_error(
             )
     problem = _registration_problem(command)
     return None if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
+
+
+def _worker_of(command: command_pb2.RegisterBrokerCommand, version: int) -> BrokerId | None:
+    return BrokerId(command.worker_of) if version >= WORKERS_KNOWN and command.HasField("worker_of") else None
+
+
+def _worker_error(
+    image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None, version: int
+) -> ItemError | None:
+    """Replicas were placed by what is known of their brokers, so no registration may change that (rule 30)."""
+    broker_id, worker_of = BrokerId(command.broker_id), _worker_of(command, version)
+    problem = None
+    if existing is not None:
+        if existing.worker_of != worker_of:
+            what = "a broker of its own" if existing.worker_of is None else f"a worker of broker {existing.worker_of}"
+            problem = f"broker {broker_id} is registered as {what}; drain and unregister it, or choose another node.id"
+    elif worker_of is not None:
+        if worker_of not in image.brokers or image.node_of(worker_of) != worker_of:
+            problem = f"broker {broker_id} is a worker of broker {worker_of}, which is not registered, or is a worker"
+        elif broker_id in image.workers.values():
+            problem = f"broker {broker_id} has workers, so it cannot be one; drain and unregister them"
+        elif (shared := _shared_partition(image, broker_id, worker_of)) is not None:
+            problem = (
+                f"{shared} has replicas on broker {worker_of} and on its worker {broker_id}; reassign one of them "
+                "before you raise num.workers"
+            )
+    return None if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
+
+
+def _shared_partition(image: MetadataImage, broker_id: BrokerId, node_id: BrokerId) -> str | None:
+    """A partition with replicas on both. A broker keeps its replicas when it is unregistered."""
+    for topic, partition in image.partitions():
+        if broker_id in partition.replicas and node_id in map(image.node_of, partition.replicas):
+            return f"{topic.name}-{partition.partition}"
+    return None
 
 
 def _missing_folder_error(image: MetadataImage, broker: BrokerRegistration) -> ItemError | None:
@@ -248,6 +286,7 @@ def _registration_record(
             transaction_version=command.transaction_version if version >= TRANSACTIONS_ANNOUNCED else 0,
             metadata_version=command.metadata_version if version >= SECURITY_KEPT else 0,
             in_maintenance=in_maintenance,
+            worker_of=_worker_of(command, version),
         )
     )
 
@@ -343,7 +382,7 @@ def decide_controlled_shutdown(
 def decide_set_broker_maintenance(
     image: MetadataImage, command: command_pb2.SetBrokerMaintenanceCommand, version: int
 ) -> ControllerResult:
-    """Moves the leaderships away from a broker, which stays in sync; or lets it lead again.
+    """Moves the leaderships away from a broker and its workers, which stay in sync; or lets them lead again.
 
     It leads on where no other replica is in sync, until one is. When it may lead again, preferred elections bring its
     partitions back.
@@ -355,17 +394,20 @@ def decide_set_broker_maintenance(
         return refused(ErrorCode.UNSUPPORTED_VERSION, message)
     if broker is None:
         return refused(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered")
-    if broker.in_maintenance == command.in_maintenance:
-        return ControllerResult((), CommandResponse())
-    changed = replace(broker, in_maintenance=command.in_maintenance).to_record()
-    if not command.in_maintenance:
-        return ControllerResult((changed,), CommandResponse())
-    live = LiveBrokers.of(image.replay([changed], image.end_offset))
+    meant = [
+        each
+        for each in image.brokers.values()
+        if broker_id in (each.broker_id, each.worker_of) and each.in_maintenance != command.in_maintenance
+    ]
+    changed = [replace(each, in_maintenance=command.in_maintenance).to_record() for each in meant]
+    if not changed or not command.in_maintenance:
+        return ControllerResult(tuple(changed), CommandResponse())
+    live, leaders = LiveBrokers.of(image.replay(changed, image.end_offset)), {each.broker_id for each in meant}
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
-        return PartitionChange(partition, live, config, version) if partition.leader == broker_id else None
+        return PartitionChange(partition, live, config, version) if partition.leader in leaders else None
 
-    return ControllerResult((changed, *_change_partitions(image, change)), CommandResponse())
+    return ControllerResult((*changed, *_change_partitions(image, change)), CommandResponse())
 
 
 def decide_unregister_broker(

@@ -42,7 +42,10 @@ CONTROLLERS_CHANGEABLE: Final = 7
 """Controllers can be added and removed (KIP-853). No command is decided in another way, but every controller must
 be able to read the voters in the log of the quorum."""
 
-CURRENT: Final = 7
+WORKERS_KNOWN: Final = 8
+"""The registration of a broker says whose worker it is."""
+
+CURRENT: Final = 8
 
 LEVEL_OF_VERSION_0: Final = 19
 """The level of `metadata.version` for version 0; each next version has the next level."""

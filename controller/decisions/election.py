@@ -14,8 +14,9 @@ whenever the ISR is large enough.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from ...cluster.image import LeaderRecoveryState, MetadataImage, PartitionImage, TopicImage
@@ -44,6 +45,7 @@ class LiveBrokers:
     active: frozenset[BrokerId]  # may lead and be in an ISR
     leaving: frozenset[BrokerId]  # in controlled shutdown: may go on leading if there is no other replica
     in_maintenance: frozenset[BrokerId] = frozenset()  # lead only if there is no other replica
+    workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # with the broker that has started each
 
     @classmethod
     def of(cls, image: MetadataImage) -> LiveBrokers:
@@ -55,7 +57,12 @@ class LiveBrokers:
                 broker.broker_id for broker in brokers if broker.in_controlled_shutdown and not broker.fenced
             ),
             in_maintenance=frozenset(broker.broker_id for broker in brokers if broker.in_maintenance),
+            workers=image.workers,
         )
+
+    def node_count(self, replicas: Sequence[BrokerId]) -> int:
+        """Workers of one broker count once. Two of them hold a partition while it moves between them (rule 30)."""
+        return len({self.workers.get(replica, replica) for replica in replicas}) if self.workers else len(replicas)
 
     def with_active(self, broker_id: BrokerId) -> LiveBrokers:
         """Returns the state after the broker is unfenced."""
@@ -155,7 +162,7 @@ class PartitionChange:
         )
 
     def _set_elr(self, target: _Target) -> None:
-        if len(target.isr) >= self._min_insync_replicas(target):
+        if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
             return
         elr = self.partition.eligible_leader_replicas
         if self.eligible_leader_replicas is not None:

@@ -7,6 +7,10 @@ the command.
 
 A broker that is away, perhaps because it restarts, leads nothing. It gets a replica only if there are too few live
 brokers, whatever their racks, because a topic keeps the replication factor that it was created with.
+
+A partition never gets two replicas on workers of the same broker (rule 30). Among brokers with equally many workers,
+the second worker of one shares its partitions with the second workers of the others. So each talks to few, and its
+messages to them stay large.
 """
 
 from __future__ import annotations
@@ -30,6 +34,9 @@ class _Candidate:
     rack: str  # "" is a rack like any other: brokers without one share it
     preferred_elsewhere: int
     away: bool  # fenced or leaving
+    node_id: BrokerId  # the same for a broker and its workers
+    worker_number: int  # its position among them
+    worker_count: int
     rank: int = 0  # random; breaks ties
     leaders: int = 0  # in this topic
     replicas: int = 0
@@ -42,16 +49,27 @@ class ReplicaPlacer:
         self.takes_brokers_that_are_away = version >= ABSENT_BROKERS_TAKEN
         self._random = SeededRandom(seed)
         preferred = _preferred_leaders(image)
+        nodes: dict[BrokerId, list[BrokerId]] = {}
+        for broker_id in sorted(image.brokers):
+            nodes.setdefault(image.node_of(broker_id), []).append(broker_id)
         self._candidates = [
-            _Candidate(broker.broker_id, broker.rack or "", preferred.get(broker.broker_id, 0), not broker.active)
+            _Candidate(
+                broker.broker_id,
+                broker.rack or "",
+                preferred.get(broker.broker_id, 0),
+                not broker.active,
+                broker.node_id,
+                nodes[broker.node_id].index(broker.broker_id),
+                len(nodes[broker.node_id]),
+            )
             for broker in image.brokers.values()
             if broker.active or self.takes_brokers_that_are_away
         ]
 
     @property
     def broker_count(self) -> int:
-        """The number of brokers that can take a replica, which limits the replication factor."""
-        return len(self._candidates)
+        """The number of brokers that can take a replica, without workers. It limits the replication factor."""
+        return len({candidate.node_id for candidate in self._candidates})
 
     @property
     def has_leader(self) -> bool:
@@ -92,15 +110,22 @@ class ReplicaPlacer:
             self._candidates,
             key=lambda one: (one.away, one.leaders, one.preferred_elsewhere, one.replicas, one.rank),
         )
-        chosen = [leader]
+        chosen, nodes = [leader], {leader.node_id}
         rack_use = {leader.rack: 1}
         while len(chosen) < replication_factor:
             follower = min(
-                (candidate for candidate in self._candidates if candidate not in chosen),
+                (candidate for candidate in self._candidates if candidate.node_id not in nodes),
                 # A live broker is more important than another rack, because one that is away may never return.
-                key=lambda one: (one.away, rack_use.get(one.rack, 0), one.replicas, one.rank),
+                key=lambda one: (
+                    one.away,
+                    rack_use.get(one.rack, 0),
+                    one.worker_count == leader.worker_count and one.worker_number != leader.worker_number,
+                    one.replicas,
+                    one.rank,
+                ),
             )
             chosen.append(follower)
+            nodes.add(follower.node_id)
             rack_use[follower.rack] = rack_use.get(follower.rack, 0) + 1
         return tuple(candidate.broker_id for candidate in chosen)
 

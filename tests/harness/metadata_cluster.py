@@ -48,8 +48,13 @@ def _check_liveness(image: MetadataImage, partition: PartitionImage) -> None:
     minimum = image.topic_config(image.topic_names[partition.topic_id]).effective_min_insync_replicas(
         partition.replication_factor
     )
-    if len(partition.isr) >= minimum:
+    if len(set(map(image.node_of, partition.isr))) >= minimum:
         assert partition.eligible_leader_replicas == ()
+    for replicas in (
+        [replica for replica in partition.replicas if replica not in partition.adding_replicas],
+        [replica for replica in partition.replicas if replica not in partition.removing_replicas],
+    ):
+        assert len(set(map(image.node_of, replicas))) == len(replicas), "rule 30"
 
 
 def check_round_trips(state: ControllerState) -> ControllerState:
@@ -124,6 +129,7 @@ class MetadataCluster:
         transaction_version: int = TRANSACTION_VERSION,
         metadata_version: int = METADATA_VERSION,
         listeners: Mapping[str, int] | None = None,
+        worker_of: int | None = None,
     ) -> CommandResponse:
         """Registers a broker. Each call is a new incarnation, unless one is given.
 
@@ -151,6 +157,7 @@ class MetadataCluster:
                 previous_incarnation_alive=alive,
                 transaction_version=transaction_version,
                 metadata_version=metadata_version,
+                worker_of=worker_of,
             )
         ).response
 

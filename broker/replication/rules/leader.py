@@ -106,8 +106,13 @@ class LeaderState:
         active_brokers: Mapping[BrokerId, BrokerEpoch],
         lag_time_max_ms: int,
         now_ms: int,
+        workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> None:
-        """`active_brokers`, neither fenced nor leaving, with their epochs, is shared and kept current by the owner."""
+        """`active_brokers`, neither fenced nor leaving, with their epochs, is shared and kept current by the owner.
+
+        `workers` has the replicas that are workers, each with its broker. It is needed only during a reassignment: at
+        no other time are two replicas on one machine.
+        """
         self.broker_id: Final = broker_id
         self.leader_epoch: Final = leader_epoch
         self.leader_epoch_start_offset: Final = log_end_offset
@@ -115,6 +120,7 @@ class LeaderState:
         self.high_watermark = high_watermark
         self.min_isr = min_isr
         self.isr = IsrState.settled(isr, partition_epoch)
+        self._workers = workers
         self._active_brokers = active_brokers
         self._lag_time_max_ms = lag_time_max_ms
         self.followers: dict[BrokerId, FollowerProgress] = {
@@ -125,9 +131,17 @@ class LeaderState:
         invariant(broker_id in self.isr.committed, "a broker leads without being in the ISR")
 
     @property
+    def in_sync_count(self) -> int:
+        """By what the controller has committed. Workers of one broker count once, as they fail together (rule 30)."""
+        workers = self._workers
+        if workers:
+            return len({workers.get(member, member) for member in self.isr.committed})
+        return len(self.isr.committed)
+
+    @property
     def under_min_isr(self) -> bool:
-        """Fewer in sync, by what the controller has committed, than min.insync.replicas."""
-        return len(self.isr.committed) < self.min_isr
+        """Fewer in sync than min.insync.replicas."""
+        return (self.in_sync_count if self._workers else len(self.isr.committed)) < self.min_isr
 
     @property
     def possible_successors(self) -> frozenset[BrokerId]:
@@ -236,6 +250,7 @@ class LeaderState:
         partition_epoch: PartitionEpoch,
         min_isr: int,
         now_ms: int,
+        workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> Effects:
         """The partition as the controller has it now, in the same leader epoch.
 
@@ -245,6 +260,7 @@ class LeaderState:
         if partition_epoch < self.isr.partition_epoch:
             return self.min_isr_changed(min_isr, now_ms)
         was_min_isr, self.min_isr = self.min_isr, min_isr
+        self._workers = workers
         before = self.isr
         self.isr = before.replaced(isr, partition_epoch)
         assigned = [replica for replica in replicas if replica != self.broker_id]
@@ -272,7 +288,7 @@ class LeaderState:
         return (*changed, *committed, *self._maybe_expand_idle(now_ms))
 
     def _high_watermark_effects(self, now_ms: int) -> Effects:
-        if self.high_watermark >= self.log_end_offset or len(self.isr.committed) < self.min_isr:
+        if self.high_watermark >= self.log_end_offset or self.under_min_isr:
             return ()
         committed = self.log_end_offset
         maximal = self.isr.maximal

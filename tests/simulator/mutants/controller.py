@@ -98,7 +98,7 @@ MUTANTS: Final = (
             rewrite(
                 PartitionChange,
                 "_set_elr",
-                ("if len(target.isr) >= self._min_insync_replicas(target):", "if False:"),
+                ("if self.live.node_count(target.isr) >= self._min_insync_replicas(target):", "if False:"),
             ),
         ),
         prefer=("kills",),

@@ -123,10 +123,7 @@ MUTANTS: Final = (
         "The high watermark advances and acks=all succeeds no matter how few replicas are in sync.",
         "Rule 6, KIP-966",
         (6, 3),
-        (
-            rewrite(LeaderState, "under_min_isr", ("len(self.isr.committed) < self.min_isr", "False")),
-            rewrite(LeaderState, "_high_watermark_effects", (" or len(self.isr.committed) < self.min_isr", "")),
-        ),
+        (rewrite(LeaderState, "under_min_isr", (" < self.min_isr", " < 0")),),
     ),
     Mutant(
         "serve_past_high_watermark",

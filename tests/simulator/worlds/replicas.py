@@ -91,6 +91,7 @@ class SimulatedBroker:
                         killed_broker_epoch=log_manager.killed_broker_epoch,
                         log_dir_id=log_manager.log_dir_id.bytes,
                         transaction_version=TRANSACTION_VERSION,
+                        worker_of=self.cluster.workers.get(self.broker_id),
                     ),
                 )
             )
@@ -221,6 +222,7 @@ class ReplicaWorld:
         self.controller_delays_ms: tuple[float, ...] = (0.5, 1.0, 5.0)
         self.metadata_delays_ms: tuple[float, ...] = (0.5, 1.0, 3.0, 50.0)
         self.errors: list[Exception] = []
+        self.workers: dict[int, int] = {}  # brokers that register as the worker of another one
         self.brokers = {BrokerId(number): self.new_broker(BrokerId(number)) for number in range(1, brokers + 1)}
         self._cut: set[frozenset[int]] = set()  # pairs; 0 is the controller
         self._streams: list[SimulatedStream] = []

@@ -30,14 +30,14 @@ def test_all_that_is_served_and_no_more(version: int) -> None:
         supported = [(feature.name, feature.min_version, feature.max_version) for feature in answer.supported_features]
         assert supported == [
             *([("group.version", 0, 1), ("kraft.version", 0, 1)] if version >= 4 else []),
-            ("metadata.version", 24, 26),
+            ("metadata.version", 24, 27),
             *([("transaction.version", 0, 2)] if version >= 4 else []),
         ]
         finalized = [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
         assert finalized == [
             ("group.version", 1, 1),
             ("kraft.version", 1, 1),
-            ("metadata.version", 26, 26),
+            ("metadata.version", 27, 27),
             ("transaction.version", 2, 2),
         ]
         assert answer.finalized_features_epoch == asked.image.end_offset
