@@ -3,6 +3,9 @@
 Only what must move moves, because each move copies a partition. New replicas go to the brokers that hold the fewest,
 and to other racks than the rest of their partition if that is possible. If the sizes of partitions are known, brokers
 also get about equally many bytes.
+
+`workers` always has the workers of the cluster, each with the broker that has started it. No partition gets two
+replicas among a broker and its workers (rule 30).
 """
 
 from __future__ import annotations
@@ -31,26 +34,36 @@ def plan_exchange(
     brokers: Mapping[int, str | None],
     *,
     sizes: Mapping[TopicPartition, int] | None = None,
+    workers: Mapping[int, int] | None = None,
 ) -> Assignment:
-    """Returns new replicas for all partitions of the broker `old`, with `new` in its place.
+    """Returns new replicas for all partitions of the broker `old` and its workers, with `new` or its workers in their
+    place.
 
-    Where `new` has a replica already, another one of these brokers (id and rack) takes the place.
+    Where those have a replica already, another one of these brokers (id and rack) takes the place.
 
     :raises InvalidReplicationAssignmentError: there is no such broker, so that a partition would lose a replica
     """
-    plan = _Plan(partitions, brokers, [partition for partition in partitions if old in target_of(partition)], sizes)
+    leaving = with_workers(old, workers)
+    wanted = [broker for broker in with_workers(new, workers) if broker == new or broker in brokers]
+    moved = [partition for partition in partitions if not leaving.isdisjoint(target_of(partition))]
+    plan = _Plan(partitions, {new: None, **brokers}, moved, sizes, workers)
     for partition, replicas in plan.replicas.items():
-        position = replicas.index(old)
-        if new not in replicas:
-            replicas[position] = new
-        elif any(broker not in replicas for broker in brokers):
-            plan.replace(partition, position, plan.best(replicas, position))
-        else:
+        position = next(at for at, broker in enumerate(replicas) if broker in leaving)
+        other = plan.best(replicas, position, wanted)
+        if other is None:
+            other = plan.best(replicas, position)
+        if other is None:
             raise InvalidReplicationAssignmentError(
                 f"{partition} has a replica on every other broker already, so it would have only {len(replicas) - 1} "
                 "replicas; start another broker first"
             )
+        plan.replace(partition, position, other)
     return plan.replicas
+
+
+def with_workers(broker: int, workers: Mapping[int, int] | None) -> set[int]:
+    """Returns the ids of a broker and of its workers."""
+    return {broker, *(worker for worker, owner in (workers or {}).items() if owner == broker)}
 
 
 def plan_spread(
@@ -61,20 +74,22 @@ def plan_spread(
     balance: bool,
     onto: int | None = None,
     sizes: Mapping[TopicPartition, int] | None = None,
+    workers: Mapping[int, int] | None = None,
 ) -> Assignment:
     """Returns new replicas for the `moved` partitions, so that they are only on these brokers (id and rack).
 
     Replicas on other brokers move. With `balance`, others move too, until all brokers hold equally many replicas and,
     by the `sizes` of partitions in bytes, about as much data, and lead equally many partitions if each preferred leader
-    leads. With `onto`, they move to this broker only. `partitions` are all of the cluster: what a broker holds already
-    counts.
+    leads. With `onto`, they move to this broker and its workers only. `partitions` are all of the cluster: what a
+    broker holds already counts.
 
     :raises InvalidReplicationAssignmentError: a partition has more replicas than there are brokers
     """
-    plan = _Plan(partitions, brokers, moved, sizes)
+    plan = _Plan(partitions, brokers, moved, sizes, workers)
     plan.leave_other_brokers()
     if onto is not None:
-        plan.fill(onto)
+        for broker in sorted(with_workers(onto, workers) & brokers.keys()):
+            plan.fill(broker)
         plan.balance_leaders()
     elif balance:
         plan.spread_over_racks()
@@ -90,9 +105,11 @@ class _Plan:
         partitions: Collection[PartitionInfo],
         brokers: Mapping[int, str | None],
         moved: Collection[PartitionInfo],
-        sizes: Mapping[TopicPartition, int] | None = None,
+        sizes: Mapping[TopicPartition, int] | None,
+        workers: Mapping[int, int] | None,
     ) -> None:
         self._racks = brokers
+        self._workers = workers or {}
         self._sizes = sizes or {}
         self.before = {TopicPartition(p.topic, p.partition): target_of(p) for p in moved}
         self.replicas = {partition: list(replicas) for partition, replicas in self.before.items()}
@@ -109,24 +126,27 @@ class _Plan:
 
     def leave_other_brokers(self) -> None:
         """:raises InvalidReplicationAssignmentError: a partition has more replicas than there are brokers"""
+        node_count = len(set(map(self._node_of, self._racks)))
         for partition, replicas in self.replicas.items():
-            if len(replicas) > len(self._racks):
+            if len(replicas) > node_count:
                 raise InvalidReplicationAssignmentError(
                     f"{partition.topic} has {len(replicas)} replicas of each partition, which is more than the "
-                    f"{len(self._racks)} brokers to choose from"
+                    f"{node_count} brokers to choose from"
                 )
             for position, broker in enumerate(replicas):
                 if broker not in self._racks:
-                    self.replace(partition, position, self.best(replicas, position))
+                    other = self.best(replicas, position)
+                    assert other is not None  # the other replicas are on fewer nodes than there are
+                    self.replace(partition, position, other)
 
     def spread_over_racks(self) -> None:
         """Moves replicas that share a rack with another one of their partition, if a rack is left."""
         for partition, replicas in self.replicas.items():
             for position in reversed(range(len(replicas))):
                 others = self._racks_of(replicas, position)
-                if self._racks[replicas[position]] in others and len(replicas) < len(self._racks):
+                if self._racks[replicas[position]] in others:
                     other = self.best(replicas, position)
-                    if self._racks[other] not in others:
+                    if other is not None and self._racks[other] not in others:
                         self.replace(partition, position, other)
 
     def fill(self, broker: int) -> None:
@@ -137,7 +157,8 @@ class _Plan:
             replicas = self.replicas[partition]
             if broker in replicas:
                 continue
-            position = max(range(len(replicas)), key=lambda at, r=replicas: self._load[r[at]])  # type: ignore[misc]
+            positions = [at for at in range(len(replicas)) if self._is_apart(broker, replicas, at)]
+            position = max(positions, key=lambda at, r=replicas: self._load[r[at]])  # type: ignore[misc]
             if self._load[broker] + 1 < self._load[replicas[position]] and self._may_take(broker, replicas, position):
                 self.replace(partition, position, broker)
 
@@ -149,9 +170,9 @@ class _Plan:
             for partition in by_size:
                 replicas = self.replicas[partition]
                 for position, broker in enumerate(replicas):
-                    if len(replicas) == len(self._racks):
-                        break
                     other = self.best(replicas, position)
+                    if other is None:
+                        continue
                     if self._load[other] + 1 < self._load[broker] and self._may_take(other, replicas, position):
                         self.replace(partition, position, other)
                         changed = True
@@ -199,9 +220,19 @@ class _Plan:
                 yield partition
 
     def _may_take(self, other: int, replicas: Sequence[int], position: int) -> bool:
-        """False if the partition would lose a rack."""
+        """False if the partition would lose a rack, or have two replicas on one machine."""
+        if not self._is_apart(other, replicas, position):
+            return False
         others = self._racks_of(replicas, position)
         return self._racks[other] not in others or self._racks[replicas[position]] in others
+
+    def _is_apart(self, broker: int, replicas: Sequence[int], position: int) -> bool:
+        """True if the broker shares its machine with none of the other replicas."""
+        node_id = self._node_of(broker)
+        return all(self._node_of(other) != node_id for at, other in enumerate(replicas) if at != position)
+
+    def _node_of(self, broker: int) -> int:
+        return self._workers.get(broker, broker)
 
     def balance_leaders(self) -> None:
         """Only changes the order of replicas, which copies nothing."""
@@ -217,16 +248,18 @@ class _Plan:
             if not changed:
                 return
 
-    def best(self, replicas: Sequence[int], position: int) -> int:
-        """Returns the broker that should get this replica: on a new rack, and with the least load."""
+    def best(self, replicas: Sequence[int], position: int, among: Collection[int] | None = None) -> int | None:
+        """Returns the broker that should get this replica: on a new rack, and with the least load. None if none may."""
         racks = self._racks_of(replicas, position)
-        free = [broker for broker in self._racks if broker not in replicas]
+        nodes = {self._node_of(other) for at, other in enumerate(replicas) if at != position}
+        brokers = self._racks if among is None else among
+        free = [broker for broker in brokers if broker not in replicas and self._node_of(broker) not in nodes]
 
         def burden(broker: int) -> tuple[int, ...]:
             led = 0 if position else self._led[broker]
             return self._racks[broker] in racks, self._load[broker], led, self._bytes[broker], broker
 
-        return min(free, key=burden)
+        return min(free, key=burden, default=None)
 
     def _racks_of(self, replicas: Sequence[int], position: int) -> set[str | None]:
         """Returns the racks of the other replicas. Brokers without a rack do not count."""

@@ -218,6 +218,8 @@ class BrokerInfo(NamedTuple):
 
     `disk_state` is "ok", "nearly full" (90 % are used) or "full": then clients cannot write to the partitions that the
     broker leads. Only `describe_cluster` knows about disks, and only while there is an active controller.
+
+    `worker_of` names the broker that has started this one on its own machine, because of `num.workers`.
     """
 
     broker_id: int
@@ -232,6 +234,12 @@ class BrokerInfo(NamedTuple):
     disk_total_bytes: int | None = None
     disk_free_bytes: int | None = None
     in_maintenance: bool = False
+    worker_of: int | None = None
+
+    @property
+    def node_id(self) -> int:
+        """The `node.id` in its configuration file: its own id, unless it is a worker of another broker."""
+        return self.broker_id if self.worker_of is None else self.worker_of
 
 
 class LogDirInfo(NamedTuple):

@@ -124,7 +124,7 @@ async def restore(
         if keep_records:
             chosen = [replace(topic, settings={**topic.settings, **_NO_RETENTION}) for topic in chosen]
         places: dict[TopicPartition, list[int]] = {}
-        brokers = len((await admin.describe_cluster()).brokers)
+        brokers = len({broker.node_id for broker in (await admin.describe_cluster()).brokers})
         async with AsyncProducer(**settings | _PRODUCER) as producer:
             for topic in chosen:
                 if topic.name not in there:

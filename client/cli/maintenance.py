@@ -7,8 +7,10 @@ from typing import Final
 
 from ...proto.errors import BrokerIdNotRegisteredError
 from ..admin import Admin
+from ..reassignment import with_workers
 from ..structs import ConfigResource, ConfigResourceType, PartitionInfo, QuorumInfo
 from .output import connected_admin, fail, say
+from .partitions import known_workers
 
 _MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
 _TOPICS_PER_REQUEST: Final = 1_000
@@ -19,7 +21,8 @@ def set_maintenance(bootstrap_servers: str | None, broker: int, wanted: bool) ->
     """Switches it on or off. Says what the broker still leads."""
     with connected_admin(bootstrap_servers) as admin:
         admin.set_broker_maintenance(broker, wanted)
-        led = sum(partition.leader == broker for partition in _partitions(admin)) if wanted else 0
+        meant = with_workers(broker, known_workers(admin)) if wanted else set()
+        led = sum(partition.leader in meant for partition in _partitions(admin)) if wanted else 0
     if not wanted:
         say(f"broker-{broker} may lead again. The controllers give its partitions back to it within minutes.")
     elif led:
@@ -29,14 +32,15 @@ def set_maintenance(bootstrap_servers: str | None, broker: int, wanted: bool) ->
 
 
 def may_stop(bootstrap_servers: str | None, broker: int) -> None:
-    """Ends with exit code 1 if clients could not go on writing without this broker."""
+    """Ends with exit code 1 if clients could not go on writing without this broker. It stops with all its workers."""
     with connected_admin(bootstrap_servers) as admin:
         cluster = admin.describe_cluster()
-        if broker not in {each.broker_id for each in cluster.brokers}:
+        nodes = {each.broker_id: each.node_id for each in cluster.brokers}
+        if broker not in nodes:
             raise BrokerIdNotRegisteredError(f"there is no broker-{broker}")
-        partitions = _partitions(admin)
-        needed = _min_insync_replicas(admin, {each.topic for each in partitions if broker in each.isr})
-    reasons = [*_lost_majority(cluster.quorum, broker), *_too_few_replicas(partitions, broker, needed)]
+        held = [each for each in _partitions(admin) if nodes[broker] in map(nodes.get, each.isr)]
+        needed = _min_insync_replicas(admin, {each.topic for each in held})
+    reasons = [*_lost_majority(cluster.quorum, nodes[broker]), *_too_few_replicas(held, nodes, needed)]
     if not reasons:
         say(f"broker-{broker} may stop.")
         return
@@ -72,9 +76,11 @@ def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:
         yield f"only {left} of {len(quorum.nodes)} controllers would be left"
 
 
-def _too_few_replicas(partitions: Iterable[PartitionInfo], broker: int, needed: Mapping[str, int]) -> Iterator[str]:
-    for each in partitions:
-        if broker in each.isr:
-            left, wanted = len(each.isr) - 1, min(needed[each.topic], len(each.replicas) - len(each.adding_replicas))
-            if left < wanted:
-                yield f"{each.topic}-{each.partition} would have {left} in-sync replicas, and needs {wanted}"
+def _too_few_replicas(
+    held: Iterable[PartitionInfo], nodes: Mapping[int, int], needed: Mapping[str, int]
+) -> Iterator[str]:
+    for each in held:
+        left = len({nodes.get(member, member) for member in each.isr}) - 1
+        wanted = min(needed[each.topic], len(each.replicas) - len(each.adding_replicas))
+        if left < wanted:
+            yield f"{each.topic}-{each.partition} would have {left} in-sync replicas, and needs {wanted}"

@@ -16,7 +16,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ..admin import Admin
-from ..reassignment import Assignment, plan_exchange, plan_spread
+from ..reassignment import Assignment, plan_exchange, plan_spread, with_workers
 from ..structs import BrokerInfo, PartitionInfo
 from .groups import Scope
 from .move_plan import FILE_VERSION, Plan, count_of, ids, name_of, print_plan
@@ -50,7 +50,7 @@ def reassign(
             after = {name_of(each): list(replicas) for each in chosen if not is_at(each, replicas)}
         else:
             racks = {number: broker.rack for number, broker in targets.items()}
-            after = plan_spread(every, racks, moved=chosen, balance=True, sizes=sizes)
+            after = plan_spread(every, racks, moved=chosen, balance=True, sizes=sizes, workers=known_workers(admin))
         plan = Plan({name_of(partition): partition for partition in every}, after, sizes)
         print_plan(plan, targets, as_json)
         if not after:
@@ -128,23 +128,24 @@ def elect_leaders(bootstrap_servers: str | None, scope: Scope | None, unclean: b
 
 
 def replace_broker(bootstrap_servers: str | None, old: int, new: int | None, bytes_per_second: int | None) -> None:
-    """Moves all partitions of a broker to another one, or to all others, and waits. A broker that is down is then
-    unregistered.
+    """Moves all partitions of a broker and its workers to another one, or to all others, and waits. A broker that is
+    down is then unregistered.
     """
     with connected_admin(bootstrap_servers) as admin:
-        others = [broker for broker in admin.describe_cluster().brokers if broker.broker_id != old]
         known = known_brokers(admin, [old] if new is None else [old, new])
-        if new == old:
+        workers = known_workers(admin)
+        leaving = with_workers(old, workers)
+        if new in leaving:
             raise KafkaError("a broker cannot replace itself; name another one")
         if new is not None and known[-1].fenced:
             raise KafkaError(f"broker-{new} is not running; start it first")
         every, sizes = all_partitions(admin), sizes_of_partitions(admin)
-        held = [partition for partition in every if old in partition.replicas]
-        racks = {broker.broker_id: broker.rack for broker in others if not broker.fenced}
+        held = [partition for partition in every if not leaving.isdisjoint(partition.replicas)]
+        racks = {each.broker_id: each.rack for each in known_brokers(admin, None) if each.broker_id not in leaving}
         if new is None:
-            after = plan_spread(every, racks, moved=held, balance=False, sizes=sizes)
+            after = plan_spread(every, racks, moved=held, balance=False, sizes=sizes, workers=workers)
         else:
-            after = plan_exchange(every, old, new, racks, sizes=sizes)
+            after = plan_exchange(every, old, new, racks, sizes=sizes, workers=workers)
         plan = Plan({name_of(partition): partition for partition in every}, after, sizes).with_moves_of(held)
         move(admin, plan, bytes_per_second=bytes_per_second)
         if plan.after:
@@ -152,21 +153,31 @@ def replace_broker(bootstrap_servers: str | None, old: int, new: int | None, byt
         else:
             say(f"broker-{old} has no partitions.")
         if known_brokers(admin, [old])[0].fenced:
-            admin.unregister_broker(old)
-            say(f"Unregistered broker-{old}.")
+            _unregister(admin, old)
         else:
             say(f"broker-{old} is still running. After you have stopped it, run: klamm broker unregister {old}")
 
 
 def unregister_broker(bootstrap_servers: str | None, broker: int) -> None:
-    """Removes a broker from the cluster that will not come back."""
+    """Removes a broker from the cluster that will not come back, and its workers."""
     with connected_admin(bootstrap_servers) as admin:
-        admin.unregister_broker(broker)
-    say(f"Unregistered broker-{broker}.")
+        _unregister(admin, broker)
+
+
+def _unregister(admin: Admin, broker: int) -> None:
+    # The broker comes last, so that the same command can be given again if a worker is refused.
+    for each in (*sorted(with_workers(broker, known_workers(admin)) - {broker}), broker):
+        admin.unregister_broker(each)
+        say(f"Unregistered broker-{each}.")
 
 
 def _name(new: int | None) -> str:
     return "the other brokers" if new is None else f"broker-{new}"
+
+
+def known_workers(admin: Admin) -> dict[int, int]:
+    """Returns all registered workers, each with the broker that has started it."""
+    return {each.broker_id: each.worker_of for each in admin.describe_cluster().brokers if each.worker_of is not None}
 
 
 def known_brokers(admin: Admin, wanted: Sequence[int] | None) -> list[BrokerInfo]:

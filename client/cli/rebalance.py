@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from ..admin import Admin
-from ..reassignment import plan_spread, target_of
+from ..reassignment import plan_spread, target_of, with_workers
 from ..structs import BrokerInfo, PartitionInfo
 from .move_plan import Plan, name_of, print_plan
 from .moves import all_partitions, move, sizes_of_partitions
 from .output import connected_admin, say
-from .partitions import known_brokers
+from .partitions import known_brokers, known_workers
 
 
 @dataclass(frozen=True)
@@ -34,9 +34,10 @@ def rebalance(
 ) -> None:
     """Prints the plan, and with `execute` carries it out."""
     with connected_admin(bootstrap_servers) as admin:
-        brokers = _brokers(admin, wanted)
+        workers = known_workers(admin)
+        brokers = _brokers(admin, wanted, workers)
         every = all_partitions(admin)
-        plan = _plan(every, brokers, wanted, sizes_of_partitions(admin))
+        plan = _plan(every, brokers, wanted, sizes_of_partitions(admin), workers)
         print_plan(plan, brokers, as_json)
         if not execute:
             if plan.after and not as_json:
@@ -50,13 +51,14 @@ def rebalance(
         say("All replicas are in place.")
 
 
-def _brokers(admin: Admin, wanted: Wanted) -> dict[int, BrokerInfo]:
+def _brokers(admin: Admin, wanted: Wanted, workers: Mapping[int, int]) -> dict[int, BrokerInfo]:
     """The brokers that may hold replicas afterwards. :raises KafkaError: a named one is unknown, or cannot be filled"""
     named = [broker for broker in (wanted.drain, wanted.onto) if broker is not None]
     for broker in known_brokers(admin, named) if named else ():
         if broker.broker_id == wanted.onto and broker.fenced:
             raise KafkaError(f"broker-{wanted.onto} is not running; start it first")
-    return {b.broker_id: b for b in known_brokers(admin, None) if b.broker_id != wanted.drain}
+    drained = set() if wanted.drain is None else with_workers(wanted.drain, workers)
+    return {b.broker_id: b for b in known_brokers(admin, None) if b.broker_id not in drained}
 
 
 def _plan(
@@ -64,12 +66,16 @@ def _plan(
     brokers: Mapping[int, BrokerInfo],
     wanted: Wanted,
     sizes: Mapping[TopicPartition, int],
+    workers: Mapping[int, int],
 ) -> Plan:
     racks = {broker_id: broker.rack for broker_id, broker in brokers.items()}
     moved: Collection[PartitionInfo] = every
     if wanted.drain is not None:
-        moved = [partition for partition in every if wanted.drain in partition.replicas]
+        drained = with_workers(wanted.drain, workers)
+        moved = [partition for partition in every if not drained.isdisjoint(partition.replicas)]
     elif wanted.onto is not None:  # what is on brokers that are down stays there
         moved = [partition for partition in every if set(target_of(partition)) <= racks.keys()]
-    after = plan_spread(every, racks, moved=moved, balance=wanted == Wanted(), onto=wanted.onto, sizes=sizes)
+    after = plan_spread(
+        every, racks, moved=moved, balance=wanted == Wanted(), onto=wanted.onto, sizes=sizes, workers=workers
+    )
     return Plan({name_of(partition): partition for partition in every}, after, sizes)

@@ -168,9 +168,11 @@ def brokers(bootstrap_servers: str | None, as_json: bool) -> None:
             state += f", disk {broker.disk_state}"
         grpc_address = str(BrokerAddress(broker.host, broker.port))
         kafka_address = next((at for name, at in broker.endpoints.items() if name != _GRPC_LISTENER), None)
-        rows.append((broker.broker_id, kafka_address, grpc_address, broker.rack, broker.broker_epoch, state))
-    columns = ("broker", "Kafka", "gRPC", "rack", "epoch", "state")
-    print_table(*without_empty_columns(columns, rows, ("Kafka", "rack")))
+        rows.append(
+            (broker.broker_id, broker.worker_of, kafka_address, grpc_address, broker.rack, broker.broker_epoch, state)
+        )
+    columns = ("broker", "worker of", "Kafka", "gRPC", "rack", "epoch", "state")
+    print_table(*without_empty_columns(columns, rows, ("worker of", "Kafka", "rack")))
 
 
 def _with_problems(topic: TopicInfo, under_replicated: bool, unavailable: bool) -> TopicInfo:

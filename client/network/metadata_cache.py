@@ -197,4 +197,5 @@ def broker_info(broker: BrokerDescription) -> BrokerInfo:
         disk_total_bytes=broker.disk.total_bytes if broker.disk.total_bytes > 0 else None,
         disk_free_bytes=broker.disk.free_bytes if broker.disk.total_bytes > 0 else None,
         in_maintenance=broker.in_maintenance,
+        worker_of=broker.worker_of if broker.HasField("worker_of") else None,
     )

@@ -114,3 +114,42 @@ def test_a_new_broker_is_filled_with_partitions_of_all_sizes_and_nothing_else_mo
     used = disk_use(partitions, plan, sizes)
     assert sum(4 in replicas for replicas in plan.values()) == 12
     assert abs(used[4] - sum(used.values()) / 4) < 0.15 * used[4]
+
+
+WORKERS = {1001: 1, 1002: 2, 1003: 3, 2001: 1}
+
+
+def after_plan(partitions: list[PartitionInfo], plan: dict[TopicPartition, list[int]]) -> list[list[int]]:
+    """The replicas of all partitions afterwards. Checks rule 30."""
+    after = [*({each.partition: list(each.replicas) for each in partitions} | numbers(plan)).values()]
+    assert all(len({broker % 1000 for broker in replicas}) == len(replicas) for replicas in after)
+    return after
+
+
+def test_new_workers_get_their_share_of_their_own_brokers_replicas() -> None:
+    partitions = [partition(n, *((n + step) % 3 + 1 for step in range(3))) for n in range(12)]
+    brokers = dict.fromkeys((1, 2, 3, *WORKERS))
+    sizes = {TopicPartition("t", n): 1_000 * n * n for n in range(12)}
+    plan = plan_spread(partitions, brokers, moved=partitions, balance=True, sizes=sizes, workers=WORKERS)
+    held = Counter(broker for replicas in after_plan(partitions, plan) for broker in replicas)
+    assert held == {1: 4, 1001: 4, 2001: 4, 2: 6, 1002: 6, 3: 6, 1003: 6}
+    plan = plan_spread(partitions, brokers, moved=partitions, balance=False, onto=2, workers=WORKERS)
+    assert {broker for replicas in after_plan(partitions, plan) for broker in replicas} == {1, 2, 3, 1002}
+
+
+def test_a_broker_is_replaced_with_all_its_workers() -> None:
+    partitions = [partition(0, 1, 2), partition(1, 1001, 1002), partition(2, 2001, 1003), partition(3, 2, 3)]
+    plan = plan_exchange(partitions, 1, 3, dict.fromkeys((2, 3, 1002, 1003)), workers=WORKERS)
+    assert [[broker % 1000 for broker in each] for each in after_plan(partitions, plan)] == [
+        [3, 2],
+        [3, 2],
+        [2, 3],
+        [2, 3],
+    ]
+    assert {plan[TopicPartition("t", number)][0] for number in (0, 1)} == {3, 1003}
+
+
+def test_workers_are_no_substitute_for_a_machine() -> None:
+    partitions = [partition(0, 1, 2, 3)]
+    with pytest.raises(InvalidReplicationAssignmentError, match="more than the 2 brokers"):
+        plan_spread(partitions, dict.fromkeys((1, 1001, 2, 1002)), moved=partitions, balance=False, workers=WORKERS)
