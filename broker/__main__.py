@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import argparse
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from ..cluster.process.allocator import keep_freed_memory
@@ -11,8 +12,10 @@ from ..cluster.process.log_format import tell_logs_loaded
 from ..cluster.process.long_lived import LongLivedReplicas
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaError
+from ..proto.identifiers import BrokerId
 from .config import BrokerConfig
 from .log.errors import LogDirectoryError
+from .workers.errors import WorkerError
 
 LOG_DIR_LOST_HELP = "start with an empty log directory, even if the lost one held the last copy of some records"
 
@@ -21,14 +24,31 @@ def main() -> int:
     """Runs the broker; returns the exit code."""
     parser = argument_parser("klamm.broker", "Run a Klamm broker.")
     parser.add_argument("--log-dir-lost", action="store_true", help=LOG_DIR_LOST_HELP)
+    parser.add_argument("--worker", type=int, help=argparse.SUPPRESS)  # a broker starts its workers with it
     given = parser.parse_args()
+    if given.worker is not None:
+        return _run_worker(given)
     return run_process("broker", given, BrokerConfig.load, partial(run, log_dir_lost=given.log_dir_lost))
+
+
+def _run_worker(given: argparse.Namespace) -> int:
+    from .workers.orders import Orders
+
+    orders = Orders(sys.stdin.fileno())
+    return run_process(
+        "broker",
+        given,
+        lambda _: BrokerConfig.from_properties(orders.properties).of_worker(BrokerId(given.worker)),
+        partial(run, log_dir_lost=given.log_dir_lost, may_register=orders.wait_until_allowed_to_register),
+    )
 
 
 def exit_code_of(error: Exception) -> int | None:
     """Another start would end in the same way if the log folder is damaged, or another broker's or cluster's. What the
     system refuses may be allowed by then, and another process that uses the folder may have ended.
     """
+    if isinstance(error, WorkerError):
+        return NEEDS_A_HUMAN if error.needs_a_human else FAILED
     if isinstance(error, LogDirectoryError):
         return FAILED if isinstance(error.__cause__, OSError) else NEEDS_A_HUMAN
     if isinstance(error, InconsistentClusterIdError):
@@ -36,13 +56,23 @@ def exit_code_of(error: Exception) -> int | None:
     return FAILED if isinstance(error, (KafkaError, OSError)) else None
 
 
-async def run(config: BrokerConfig, *, log_dir_lost: bool = False, on_ready: Callable[[], None] | None = None) -> int:
+async def run(
+    config: BrokerConfig,
+    *,
+    log_dir_lost: bool = False,
+    on_ready: Callable[[], None] | None = None,
+    may_register: Callable[[], Awaitable[object]] | None = None,
+) -> int:
     """Runs the broker on this loop; returns the exit code."""
     from .server import BrokerServer
 
     keep_freed_memory()
     server = BrokerServer(
-        config, on_replicas=LongLivedReplicas().counted, on_progress=tell_logs_loaded, log_dir_lost=log_dir_lost
+        config,
+        on_replicas=LongLivedReplicas().counted,
+        on_progress=tell_logs_loaded,
+        log_dir_lost=log_dir_lost,
+        may_register=may_register,
     )
     return await serve("broker", config, server, exit_code_of, failure_event="broker_failed", on_ready=on_ready)
 

@@ -7,13 +7,13 @@ topic nor the cluster-wide configuration sets a value.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from ..cluster.process.complaints import Complaints
 from ..cluster.process.kafka_properties import from_kafka
-from ..cluster.process.monitoring.config import MONITORING_KEYS, MonitoringConfig
+from ..cluster.process.monitoring.config import HTTP_LISTENER, MONITORING_KEYS, MonitoringConfig
 from ..cluster.process.node_config import (
     REQUIRED,
     Address,
@@ -33,7 +33,7 @@ from ..cluster.process.security_keys import AUTHORIZATION_KEYS, authorization
 from ..cluster.security.authorization import Authorization
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId
+from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId, worker_ids
 from ..proto.node_identity import NodeRole
 from ..proto.node_network import NodeNetwork
 from .groups.group_config import GROUP_KEYS, GroupConfig
@@ -56,6 +56,7 @@ from .listeners import (
 )
 from .log.compaction.cleaner_config import CLEANER_KEYS, LogCleanerConfig
 from .transactions.config import TRANSACTION_KEYS, TransactionConfig
+from .workers.settings import NUM_WORKERS, check_ports, check_workers, moved, moved_listeners, worker_folder
 
 LEADER_SELECTOR: Final = "org.apache.kafka.common.replica.LeaderSelector"
 RACK_AWARE_SELECTOR: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
@@ -212,6 +213,7 @@ _KEYS: Final = (
     ADVERTISED_LISTENERS,
     BOOTSTRAP,
     RACK,
+    NUM_WORKERS,
     HEARTBEAT_MS,
     REPLICA_LAG_MS,
     CONTROLLED_SHUTDOWN_MS,
@@ -285,6 +287,37 @@ class BrokerConfig:
     # The lines of the file, under Klamm's names and without process.roles. They may have passwords.
     properties: Mapping[str, str] = field(repr=False)
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
+    worker_ids: tuple[BrokerId, ...] = ()  # of the processes that this broker starts
+    worker_of: BrokerId | None = None  # the broker that has started this one
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """The ports that it listens on, by the names of their listeners."""
+        kafka = () if self.kafka is None else self.kafka.listeners
+        addresses = {
+            GRPC_LISTENER: self.listen,
+            NODES_LISTENER: self.listen_for_nodes,
+            **{each.name: each.listen for each in kafka},
+            HTTP_LISTENER.name: self.monitoring.listen,
+        }
+        return {name: address.port for name, address in addresses.items() if address is not None}
+
+    def of_worker(self, worker_id: BrokerId) -> BrokerConfig:
+        """The settings of one of its workers, which has an id, a folder and ports of its own."""
+        number = self.worker_ids.index(worker_id) + 1
+        values = BROKER_DEFINITION.resolve(self.properties, Complaints())
+        properties = {name: value for name, value in self.properties.items() if name != NUM_WORKERS.name}
+        properties[NODE_ID.name] = str(worker_id)
+        properties[LOG_DIRS.name] = str(worker_folder(self.log_dir, number))
+        properties[LISTENERS.name] = moved_listeners(values[LISTENERS], number)
+        advertised = values[ADVERTISED_LISTENERS]
+        if advertised is not None:
+            properties[ADVERTISED_LISTENERS.name] = moved_listeners(advertised, number)
+        http = None if self.monitoring.listen is None else moved(self.monitoring.listen, number)
+        if http is not None and self.monitoring.must_listen:
+            properties[HTTP_LISTENER.name] = str(http)
+        own = BrokerConfig.from_properties(properties)
+        return replace(own, monitoring=replace(own.monitoring, listen=http), worker_of=self.node_id, remarks=())
 
     @property
     def listeners_with_logins(self) -> tuple[str, ...]:
@@ -322,7 +355,8 @@ class BrokerConfig:
         network, listeners = connections
         grpc, nodes = listeners.pop(GRPC_LISTENER), listeners.pop(NODES_LISTENER, None)
         check_grpc_listener(grpc, network)
-        return cls(
+        check_workers(values[NUM_WORKERS], values[NODE_ID], network, values[ADVERTISED_LISTENERS] or {})
+        config = cls(
             node_id=BrokerId(values[NODE_ID]),
             log_dir=log_dir,
             listen=grpc.listen,
@@ -358,7 +392,10 @@ class BrokerConfig:
                 *open_door_remarks(grpc, listeners.values(), values[PROTOCOLS]),
                 *client_auth_remarks(properties, (grpc, *listeners.values())),
             ),
+            worker_ids=worker_ids(values[NODE_ID], values[NUM_WORKERS]),
         )
+        check_ports(values[NUM_WORKERS], config.ports)
+        return config
 
 
 def _connections(values: ConfigValues, properties: Mapping[str, str]) -> tuple[NodeNetwork, dict[str, ListenerConfig]]:

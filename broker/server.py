@@ -6,6 +6,8 @@ clients, ask to be unfenced.
 
 Stop: hand over every leadership while still serving (rule 26), stop serving, close the logs, and write the
 clean-shutdown marker last.
+
+Workers, if there are any, start and stop at the same time (`workers/processes.py`).
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ import logging
 import socket
 import ssl
 import uuid
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -69,6 +71,8 @@ from .rpc.service import BrokerService
 from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
 from .transactions.services import TransactionServices
+from .workers.processes import Workers
+from .workers.readiness import why_workers_are_missing
 
 logger = logging.getLogger(__name__)
 
@@ -107,6 +111,7 @@ class BrokerServer:
         on_replicas: Callable[[int], None] | None = None,
         on_progress: OnProgress | None = None,
         log_dir_lost: bool = False,
+        may_register: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         """Prepares a broker; `start` starts it.
 
@@ -114,12 +119,15 @@ class BrokerServer:
         :param on_replicas: called with the number of this broker's replicas each time it has applied new metadata.
         :param on_progress: called from another thread, every few seconds while logs are loaded at the start.
         :param log_dir_lost: the log folder that this broker had before is gone for good.
+        :param may_register: for a worker: awaited when its logs are loaded, before it registers.
         """
         self._config = config
         self._file_system = file_system or RealFileSystem()
         self._on_replicas = on_replicas
         self._on_progress = on_progress
         self._log_dir_lost = log_dir_lost
+        self._may_register = may_register
+        self._workers = Workers(config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost)
         self._left_logs_open = False
         self._clock = SystemClock()
         self._stop = asyncio.Event()
@@ -157,7 +165,12 @@ class BrokerServer:
         self._controller = ControllerClient(config.controllers, self._clock, config.network)
         self._has_controller = True
         await self._confirm_cluster(claim)
+        if config.worker_ids:
+            claim.take()  # their folders are in it
+            self._workers.start()
         await self._open_logs(claim)
+        if self._may_register is not None:
+            await self._may_register()
         connections = ConnectionWatch(config.grpc_limits, has_logins=config.grpc_security.sasl is not None)
         self._logins = GrpcLogins(
             config.grpc_security,
@@ -173,6 +186,7 @@ class BrokerServer:
         self._build_services(port)
         self._has_services = True
         await self._join_cluster(port)
+        self._workers.let_register(self._metadata.image.metadata_version)
         if self._for_nodes is not None:
             await self._for_nodes.start()
         await self._grpc.start()
@@ -190,6 +204,7 @@ class BrokerServer:
         self._serving_since_ms = self._clock.monotonic_ms()
         self._health.set_serving(True)
         self._lifecycle.ready_to_unfence()
+        await self._workers.wait_until_serving()
         kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
         return ServingAt(
             Address(config.listen.host, port),
@@ -218,8 +233,13 @@ class BrokerServer:
             return "the controllers have fenced the broker"
         if self._cut_off.is_cut_off:
             return f"the broker is cut off: it has heard no active controller for {self._lifecycle.silent_s:.0f} s"
+        if not self._workers.are_serving:
+            return "workers are starting: they load their logs or wait for the controllers"
+        if (missing := why_workers_are_missing(image, broker_id, self._config.worker_ids)) is not None:
+            return missing
         if not self._has_caught_up:
-            behind = sum(broker_id in each.replicas and broker_id not in each.isr for _, each in image.partitions())
+            own = {broker_id, *self._config.worker_ids}
+            behind = sum(len(own.intersection(each.replicas).difference(each.isr)) for _, each in image.partitions())
             if behind and self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
                 return f"{behind} replicas have yet to catch up with their leaders"
             self._has_caught_up = True
@@ -508,6 +528,7 @@ class BrokerServer:
             rack=config.rack,
             log_dir_id=self._log_manager.log_dir_id.bytes,
             log_dir_lost=self._log_dir_lost,
+            worker_of=config.worker_of,
         )
         try:
             cluster_id = await self._lifecycle.start(
@@ -544,7 +565,7 @@ class BrokerServer:
     @property
     def failure(self) -> Exception | None:
         """The error that made the broker stop, or that happened during the shutdown."""
-        return self._failure
+        return self._failure or self._workers.failure
 
     def request_stop(self) -> None:
         self._stop.set()
@@ -552,8 +573,8 @@ class BrokerServer:
     async def wait_for_stop(self) -> None:
         """Returns when a stop is requested. :raises Exception: the error that made the broker stop."""
         await self._stop.wait()
-        if self._failure is not None:
-            raise self._failure
+        if (failure := self.failure) is not None:
+            raise failure
 
     async def stop(self) -> None:
         """Shuts down in an orderly way. After a failure, leaves out the hand-over and the clean-shutdown marker.
@@ -561,6 +582,12 @@ class BrokerServer:
         This also works after a start that failed half-way. If the broker did not register, the log folder is in the
         same state as after the last stop, so that stop's marker and epoch are kept.
         """
+        self._workers.request_stop()
+        await self._stop_this_process()
+        with _told_if_slow("workers"):
+            await self._workers.wait_until_ended()
+
+    async def _stop_this_process(self) -> None:
         if not self._has_services:
             release_port(self._held_port)
             if self._kafka is not None:

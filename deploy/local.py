@@ -34,6 +34,7 @@ from .machine.layout import (
     CONTROLLER,
     ClusterLayout,
     NodeSpec,
+    check_broker_config,
     check_new_folder,
     lay_out,
     local_network,
@@ -98,6 +99,7 @@ class LocalCluster:
             )
         if secure and over_tcp:
             raise ValueError("a secure cluster cannot have over_tcp=True, because its nodes have no certificates")
+        check_broker_config(broker_config)
         if data_folder is not None:
             check_new_folder(Path(data_folder))
         self._has_usual_command = command is node_command

@@ -22,6 +22,8 @@ META_PROPERTIES: Final = "meta.properties"
 QUORUM_PROPERTIES: Final = "quorum.properties"
 LOCK: Final = ".lock"
 MARK: Final = "# Klamm"
+WORKER_FOLDER: Final = re.compile(r"worker\.[0-9]+")
+"""In the folder of a broker. No partition can have such a name."""
 
 _OLDER_FORM: Final = re.compile(r"#\nversion=1\nnode\.id=\d+\ndirectory\.id=[\w-]{22}\n(cluster\.id=\S+\n)?", re.ASCII)
 _KAFKAS: Final = re.compile(r".+-\d+|.+-checkpoint")
@@ -93,14 +95,14 @@ def describe_other_owner(files: Files, folder: str) -> str | None:
 
 
 def _is_data(files: Files, path: str) -> bool:
-    """False for an empty folder, and for the data folder of another role of this node."""
+    """False for an empty folder, and for the data folder of a worker or another role of this node."""
     try:
         names = files.names(path)
     except PermissionError:
         return True
     if names is None:
         return True
-    if QUORUM_PROPERTIES in names:
+    if QUORUM_PROPERTIES in names or WORKER_FOLDER.fullmatch(os.path.basename(path)):
         return False
     if META_PROPERTIES in names:
         return not is_klamms((files.read(f"{path}/{META_PROPERTIES}") or b"").decode(errors="replace"))

@@ -80,6 +80,7 @@ _BEGINNINGS_OF_OTHER_ROLE: Final = {
         "log.",
         "max.",
         "message.",
+        "num.workers",
         "offset",
         "queued.",
         "record.",

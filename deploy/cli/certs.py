@@ -16,6 +16,7 @@ import typer
 from ...client.cli.commands import Commands
 from ...client.cli.output import client_errors
 from ...proto.errors import KafkaConfigurationError
+from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
 from ...proto.node_identity import CLUSTER_NAME, NodeName, NodeRole
 
 if TYPE_CHECKING:
@@ -70,12 +71,15 @@ def create_node(
         list[str], typer.Argument(metavar="HOST", help="All names and addresses by which others reach it.")
     ],
     role: Annotated[NodeRole | None, typer.Option(help="If the node has only one role. Default: both.")] = None,
+    workers: Annotated[int, typer.Option(min=1, max=WORKERS_MAX, help="The num.workers of the broker.")] = 1,
     days: Days = 365,
     out: Out = None,
     folder: Folder = _FOLDER,
 ) -> None:
     """Create key and certificate of a node."""
     with client_errors():
+        if workers > 1 and (role is NodeRole.CONTROLLER or node_id >= WORKER_ID_STEP):
+            raise KafkaConfigurationError(f"--workers: only a broker with an id below {WORKER_ID_STEP} has workers")
         authority = _authority(folder)
         cluster = next(
             (uri.removeprefix(_CLUSTER_URI) for uri in authority.names.uris if uri.startswith(_CLUSTER_URI)), None
@@ -86,6 +90,7 @@ def create_node(
             )
         roles = tuple(NodeRole) if role is None else (role,)
         uris = [str(NodeName(cluster, each, node_id)) for each in roles]
+        uris += [str(NodeName(cluster, NodeRole.BROKER, worker)) for worker in worker_ids(node_id, workers)]
         path = out or folder / f"node-{node_id}.pem"
         _write_new(path, authority.issue(f"node-{node_id}", hosts=hosts, uris=uris, days=days))
     print(f"Created {path}, valid until {_day(time.time() + days * 86_400)}.")

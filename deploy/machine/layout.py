@@ -245,6 +245,14 @@ def check_folder(folder: Path) -> None:
         )
 
 
+def check_broker_config(broker_config: Mapping[str, str] | None) -> None:
+    """:raises ClusterStateError: the settings are not for brokers whose ports lie side by side on one machine"""
+    if str((broker_config or {}).get("num.workers", "1")).strip() != "1":
+        raise ClusterStateError(
+            "num.workers is for brokers that have a machine each; on one machine, start more brokers instead"
+        )
+
+
 def check_new_folder(folder: Path) -> None:
     """Called before anything is written for a new cluster, so that a refused start leaves nothing behind.
 
@@ -286,6 +294,7 @@ def lay_out(
     `http_ports` has one for each process, those with a broker first, or is empty.
     """
     check_folder(folder)
+    check_broker_config(broker_config)
     shared = min(len(controller_ports), len(broker_ports)) if combined else 0
 
     def folder_of(role: Role, node_id: int) -> Path:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ...broker.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
+from ...broker.workers.settings import check_ports
 from ...cluster.process.complaints import Complaints
 from ...cluster.process.kafka_properties import from_kafka
 from ...cluster.process.monitoring.config import MonitoringConfig
@@ -83,6 +84,7 @@ class CombinedConfig:
                 f"metadata.log.dir={controller.metadata_log_dir}: must not be the directory in log.dirs; it can be a "
                 f"subdirectory of it, such as {controller.metadata_log_dir / 'metadata'}"
             )
+        check_ports(len(broker.worker_ids) + 1, broker.ports, {LISTENER_NAME: controller.listen.port})
         return config
 
 

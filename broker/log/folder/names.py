@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from uuid import uuid4
 
 from ....cluster.process.file_system import FileSystem
+from ....cluster.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicPartition
 from ..checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, read_topic_id
 from ..errors import CorruptFileError
@@ -72,7 +73,7 @@ def scan_folders(file_system: FileSystem, folder: str) -> tuple[list[FoundLog], 
             continue
         match = _PARTITION_FOLDER.fullmatch(name)
         if match is None:
-            if name != CONTROLLERS_FOLDER:
+            if name != CONTROLLERS_FOLDER and not WORKER_FOLDER.fullmatch(name):
                 logger.warning("unknown_folder path=%s", directory)
             continue
         topic_partition = TopicPartition(match[1], int(match[2]))

@@ -52,7 +52,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 BrokerServer,
-                "stop",
+                "_stop_this_process",
                 ("await self._lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)", "pass"),
             ),
         ),

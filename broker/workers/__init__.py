@@ -1,0 +1,1 @@
+"""Lets one broker use several cores: it starts processes that own partitions, as brokers do (docs/scaling.md)."""

@@ -1,0 +1,12 @@
+"""What ends a broker because of its workers."""
+
+from __future__ import annotations
+
+
+class WorkerError(Exception):
+    """A worker has failed, or cannot start. The message says what to do."""
+
+    def __init__(self, message: str, *, needs_a_human: bool) -> None:
+        """`needs_a_human`: another start would end in the same way."""
+        super().__init__(message)
+        self.needs_a_human = needs_a_human

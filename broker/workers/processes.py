@@ -1,0 +1,143 @@
+"""The processes that a broker starts if `num.workers` is above 1. They live and end with it.
+
+Each is a whole broker, and shares nothing with the others. They load their logs while the broker loads its own,
+register after it, and hand over their leaderships at the same time as it does. If one of them ends, the broker and the
+rest stop in order, so that whatever supervises the broker starts it again as a whole.
+
+They are started anew and not forked, because gRPC does not survive a fork. Their logs go to the broker's stderr.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from ...cluster.features import WORKERS_LEVEL
+from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
+from ...proto.identifiers import BrokerId
+from .errors import WorkerError
+from .orders import MAY_REGISTER, settings_line
+
+logger = logging.getLogger(__name__)
+
+_READY: Final = b"READY "
+
+
+class Workers:
+    """Lives on the broker's event loop. Without `worker_ids`, nothing here does anything or waits."""
+
+    def __init__(
+        self,
+        worker_ids: Sequence[BrokerId],
+        properties: Mapping[str, str],
+        on_end: Callable[[], None],
+        *,
+        log_dir_lost: bool = False,
+    ) -> None:
+        """`properties` are the broker's settings. `on_end` is called when a worker has ended."""
+        self._ids = worker_ids
+        self._properties = properties
+        self._on_end = on_end
+        self._log_dir_lost = log_dir_lost
+        self._running: dict[BrokerId, subprocess.Popen[bytes]] = {}
+        self._starting = set(worker_ids)
+        self._changed = asyncio.Event()
+        self._is_stopping = False
+        self.failure: WorkerError | None = None
+        """Of the first worker that did not end in order."""
+
+    @property
+    def are_serving(self) -> bool:
+        """True once each worker has said that it serves clients."""
+        return not self._starting
+
+    def start(self) -> None:
+        """Starts the processes. :raises OSError: the system refuses one"""
+        loop = asyncio.get_running_loop()
+        level = logging.getLevelName(logging.getLogger().level)
+        for worker_id in self._ids:
+            command = [sys.executable, "-P", "-m", "klamm.broker", "--config", "-", "--worker", str(worker_id)]
+            command += ["--log-level", level, *(["--log-dir-lost"] if self._log_dir_lost else [])]
+            # In a session of its own, Ctrl-C on a terminal reaches only the broker, which passes it on.
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+            self._running[worker_id] = process
+            logger.info("worker_started broker=%d pid=%d", worker_id, process.pid)
+            threading.Thread(
+                target=self._watch, args=(loop, worker_id, process), name=f"worker-{worker_id}", daemon=True
+            ).start()
+        self._tell(settings_line(self._properties))
+
+    def let_register(self, metadata_level: int) -> None:
+        """Call it when the broker has registered, with the cluster's level of `metadata.version`.
+
+        :raises WorkerError: the controllers would take the workers for brokers on machines of their own
+        """
+        if self._ids and metadata_level < WORKERS_LEVEL:
+            raise WorkerError(
+                f"num.workers needs metadata.version {WORKERS_LEVEL}; start the broker without that setting, and run: "
+                "klamm features upgrade",
+                needs_a_human=True,
+            )
+        self._tell(MAY_REGISTER)
+
+    async def wait_until_serving(self) -> None:
+        """Never returns if a worker ends first; `on_end` says so."""
+        while self._starting:
+            await self._change()
+
+    def request_stop(self) -> None:
+        """Tells all workers to stop in order."""
+        self._is_stopping = True
+        for process in self._running.values():
+            process.terminate()
+
+    async def wait_until_ended(self) -> None:
+        """Returns when no process is left."""
+        while self._running:
+            await self._change()
+
+    async def _change(self) -> None:
+        self._changed.clear()
+        await self._changed.wait()
+
+    def _tell(self, order: bytes) -> None:
+        for process in self._running.values():
+            assert process.stdin is not None
+            with contextlib.suppress(BrokenPipeError):  # it has ended, which its thread reports
+                process.stdin.write(order)
+                process.stdin.flush()
+
+    def _watch(self, loop: asyncio.AbstractEventLoop, worker_id: BrokerId, process: subprocess.Popen[bytes]) -> None:
+        """Runs in a thread until the process has ended."""
+        assert process.stdout is not None
+        with process.stdout as lines:
+            for line in lines:
+                if line.startswith(_READY):
+                    loop.call_soon_threadsafe(self._serves, worker_id, line.removeprefix(_READY).decode().strip())
+        loop.call_soon_threadsafe(self._ended, worker_id, process.wait())
+
+    def _serves(self, worker_id: BrokerId, description: str) -> None:
+        logger.info("worker_serves %s", description)
+        self._starting.discard(worker_id)
+        self._changed.set()
+
+    def _ended(self, worker_id: BrokerId, code: int) -> None:
+        orders = self._running.pop(worker_id).stdin
+        assert orders is not None
+        with contextlib.suppress(BrokenPipeError):
+            orders.close()
+        # The signal ends a worker at once if it comes before the worker has opened anything.
+        in_order = code == STOPPED or (self._is_stopping and code == -signal.SIGTERM)
+        logger.log(logging.INFO if in_order else logging.ERROR, "worker_ended broker=%d exit_code=%d", worker_id, code)
+        if not in_order and self.failure is None:
+            how = f"was killed by signal {-code}" if code < 0 else f"has failed, and said why above (exit code {code})"
+            self.failure = WorkerError(f"its worker {worker_id} {how}", needs_a_human=code == NEEDS_A_HUMAN)
+        self._changed.set()
+        self._on_end()

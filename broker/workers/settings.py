@@ -1,0 +1,87 @@
+"""The setting `num.workers`, and what each worker gets of its own.
+
+worker    id                folder               each port, also the advertised ones
+0         node.id           log.dirs             as configured; this is the broker's own process
+k         node.id + 1000k   log.dirs/worker.k    k higher
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from ...cluster.process.node_config import Address, NodeConfigKey, parse_int
+from ...proto.errors import KafkaConfigurationError
+from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
+from ...proto.node_identity import NodeName, NodeRole, node_names
+from ...proto.node_network import NodeNetwork
+
+_PORT_MAX: Final = 65_535
+
+NUM_WORKERS = NodeConfigKey(
+    "num.workers",
+    parse_int(minimum=1, maximum=WORKERS_MAX),
+    1,
+    "The number of processes of this broker. Each uses one core, owns partitions, and listens on the ports that follow "
+    "those of the one before. Clients see each as a broker. See [scaling.md](scaling.md).",
+)
+
+
+def worker_folder(log_dir: Path, number: int) -> Path:
+    """Where a worker keeps its partitions."""
+    return log_dir / f"worker.{number}"
+
+
+def moved(address: Address, number: int) -> Address:
+    """The address of a worker. Port 0 stays, because the system chooses one then."""
+    return address._replace(port=address.port and address.port + number)
+
+
+def moved_listeners(listeners: Mapping[str, Address], number: int) -> str:
+    """The listeners of a worker, as a configuration file has them."""
+    return ",".join(f"{name}://{moved(address, number)}" for name, address in listeners.items())
+
+
+def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Mapping[str, Address]) -> None:
+    """:raises KafkaConfigurationError: the workers would have no ids, no certificate, or no addresses to advertise"""
+    if count == 1:
+        return
+    if node_id >= WORKER_ID_STEP:
+        raise KafkaConfigurationError(
+            f"{NUM_WORKERS.name}={count}: node.id must be below {WORKER_ID_STEP}, because workers get the ids above"
+        )
+    for name, address in advertised.items():
+        _check_last_port(count, name, address.port)
+    key_store = None if network.certificates is None else network.certificates.current.key_store
+    if key_store is not None:
+        names = node_names(key_store.names.uris)
+        for worker_id in worker_ids(node_id, count):
+            if (wanted := NodeName(network.cluster, NodeRole.BROKER, worker_id)) not in names:
+                raise KafkaConfigurationError(
+                    f"{NUM_WORKERS.name}={count}: the certificate of this node must name each worker, and lacks "
+                    f"{wanted}; create it with `klamm certs node {node_id} HOST --workers {count}`"
+                )
+
+
+def check_ports(count: int, ports: Mapping[str, int], single: Mapping[str, int] | None = None) -> None:
+    """Checks that each of `ports` has room for all workers. `single` are further ports that only the first one has.
+
+    :raises KafkaConfigurationError: one has not
+    """
+    for name, port in ports.items():
+        _check_last_port(count, name, port)
+        for other_name, other in {**ports, **(single or {})}.items():
+            if 0 < port < other < port + count:
+                raise KafkaConfigurationError(
+                    f"{NUM_WORKERS.name}={count}: {name} needs the ports {port} to {port + count - 1}, but "
+                    f"{other_name} has {other}; choose ports that are at least {count} apart"
+                )
+
+
+def _check_last_port(count: int, name: str, port: int) -> None:
+    if port + count - 1 > _PORT_MAX:
+        raise KafkaConfigurationError(
+            f"{NUM_WORKERS.name}={count}: {name} needs the ports {port} to {port + count - 1}, but there are none "
+            f"above {_PORT_MAX}; choose a lower one"
+        )
