@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test compiled test-compiled test-versions test-containers test-console check proto proto-check proto-compare bench bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test compiled test-compiled test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -110,6 +110,9 @@ test-upgrade: dev  ## exchange the nodes of an earlier build, BEFORE=<commit>, f
 
 bench: dev  ## run the benchmarks and print a table
 	$(BIN)/python tests/benchmarks/run.py
+
+bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/scaling.md
+	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)
 
 bench-compare: dev  ## compare Klamm with Apache Kafka, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, SCALE=0.1 is quicker; COMPILED=1 compares the compiled build with the earlier one; all rows with Apache Kafka update docs/performance.md
 ifdef BEFORE

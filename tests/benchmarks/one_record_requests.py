@@ -14,6 +14,7 @@ import socket
 import struct
 import sys
 import time
+from collections.abc import Sequence
 from datetime import timedelta
 from pathlib import Path
 
@@ -27,10 +28,16 @@ PRODUCE_VERSION = 9
 
 def send(server: str, topic: str, requests: int, connections: int, in_flight: int) -> float:
     """Seconds from the first request to the last answer; `in_flight` is the sum over all connections."""
-    host, _, port = server.partition(":")
-    sockets = [socket.create_connection((host, int(port))) for _ in range(connections)]
+    return send_to([(server, partition) for partition in range(connections)], topic, requests, in_flight)
+
+
+def send_to(leaders: Sequence[tuple[str, int]], topic: str, requests: int, in_flight: int) -> float:
+    """As `send`, with one connection for each of `leaders`: the address of a broker, and a partition that it leads."""
+    connections = len(leaders)
+    addresses = [server.partition(":") for server, _ in leaders]
+    sockets = [socket.create_connection((host, int(port))) for host, _, port in addresses]
     frames, answer_size = [], 0
-    for partition, each in enumerate(sockets):
+    for (_, partition), each in zip(leaders, sockets, strict=True):
         each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         frames.append(_frame(topic, partition))
         each.sendall(frames[-1])

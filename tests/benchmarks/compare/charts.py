@@ -134,6 +134,20 @@ def line_charts(title: str, panels: Sequence[Panel]) -> str:
     return _document(PANEL_WIDTH * len(panels), top + PANEL_HEIGHT, title, parts)
 
 
+def grid_of_charts(title: str, rows: Sequence[Sequence[Panel]]) -> str:
+    """Like `line_charts`, for Klamm alone and in several rows."""
+    top = 35
+    parts = [_text(10, 22, title, "title")]
+    for row, panels in enumerate(rows):
+        for place, panel in enumerate(panels):
+            parts += [
+                f'<g transform="translate({PANEL_WIDTH * place},{top + PANEL_HEIGHT * row})">',
+                *_panel(panel),
+                "</g>",
+            ]
+    return _document(PANEL_WIDTH * max(map(len, rows)), top + PANEL_HEIGHT * len(rows), title, parts)
+
+
 def _panel(panel: Panel) -> Iterator[str]:
     left, right, top, bottom = 60, PANEL_WIDTH - 15, 25, PANEL_HEIGHT - 30
     positions = sorted({x for points in panel.lines.values() for x, _ in points})
