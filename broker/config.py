@@ -310,8 +310,8 @@ class BrokerConfig:
         properties[NODE_ID.name] = str(worker_id)
         properties[LOG_DIRS.name] = str(worker_folder(self.log_dir, number))
         properties[LISTENERS.name] = moved_listeners(values[LISTENERS], number)
-        advertised = values[ADVERTISED_LISTENERS]
-        if advertised is not None:
+        advertised = values[ADVERTISED_LISTENERS] or {}
+        if advertised:
             properties[ADVERTISED_LISTENERS.name] = moved_listeners(advertised, number)
         http = None if self.monitoring.listen is None else moved(self.monitoring.listen, number)
         if http is not None and self.monitoring.must_listen:
@@ -355,7 +355,8 @@ class BrokerConfig:
         network, listeners = connections
         grpc, nodes = listeners.pop(GRPC_LISTENER), listeners.pop(NODES_LISTENER, None)
         check_grpc_listener(grpc, network)
-        check_workers(values[NUM_WORKERS], values[NODE_ID], network, values[ADVERTISED_LISTENERS] or {})
+        advertised = values[ADVERTISED_LISTENERS]
+        check_workers(values[NUM_WORKERS], values[NODE_ID], network, advertised or {})
         config = cls(
             node_id=BrokerId(values[NODE_ID]),
             log_dir=log_dir,

@@ -186,7 +186,7 @@ class BrokerServer:
         self._build_services(port)
         self._has_services = True
         await self._join_cluster(port)
-        self._workers.let_register(self._metadata.image.metadata_version)
+        self._workers.let_register(self._metadata.image)
         if self._for_nodes is not None:
             await self._for_nodes.start()
         await self._grpc.start()
@@ -568,6 +568,7 @@ class BrokerServer:
         return self._failure or self._workers.failure
 
     def request_stop(self) -> None:
+        self._workers.request_stop()  # at once: systemd signals all processes, and their ends are expected then
         self._stop.set()
 
     async def wait_for_stop(self) -> None:

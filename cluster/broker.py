@@ -12,8 +12,10 @@ from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerEpoch, Brok
 TRANSACTION_VERSION: Final = 2
 """The level of Kafka's feature transaction.version that this version of Klamm serves (KIP-890)."""
 
-METADATA_VERSION: Final = 1
-"""Which metadata records this version of Klamm understands. 1: access control, users and quotas."""
+METADATA_VERSION: Final = 2
+"""Which metadata records this version of Klamm understands. 1: access control, users and quotas. 2: workers."""
+KNOWS_WORKERS: Final = 2
+"""A leader below this would count two workers of one broker as two replicas, unlike the controllers (rule 30)."""
 
 
 @dataclass(frozen=True, slots=True)

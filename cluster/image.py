@@ -28,7 +28,7 @@ from ..proto.metadata_pb2 import (
     ScramCredentialRecord,
 )
 from ..proto.security_pb2 import ClientQuota
-from .broker import BrokerRegistration, Endpoint
+from .broker import KNOWS_WORKERS, BrokerRegistration, Endpoint
 from .invariant import invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
@@ -180,6 +180,11 @@ class MetadataImage:
     def workers(self) -> dict[BrokerId, BrokerId]:
         """For each registered worker, the broker that has started it."""
         return {each.broker_id: each.worker_of for each in self.brokers.values() if each.worker_of is not None}
+
+    @property
+    def unaware_of_workers(self) -> list[BrokerId]:
+        """The registered brokers whose version of Klamm is too old for a cluster with workers."""
+        return sorted(each.broker_id for each in self.brokers.values() if each.metadata_version < KNOWS_WORKERS)
 
     @property
     def node_count(self) -> int:

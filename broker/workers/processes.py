@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from ...cluster.features import WORKERS_LEVEL
+from ...cluster.image import MetadataImage
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
 from ...proto.identifiers import BrokerId
 from .errors import WorkerError
@@ -51,7 +52,7 @@ class Workers:
         self._changed = asyncio.Event()
         self._is_stopping = False
         self.failure: WorkerError | None = None
-        """Of the first worker that did not end in order."""
+        """Of the first worker that did not end in order, or ended before it was told to."""
 
     @property
     def are_serving(self) -> bool:
@@ -74,15 +75,22 @@ class Workers:
             ).start()
         self._tell(settings_line(self._properties))
 
-    def let_register(self, metadata_level: int) -> None:
-        """Call it when the broker has registered, with the cluster's level of `metadata.version`.
+    def let_register(self, image: MetadataImage) -> None:
+        """Call it when the broker has registered.
 
-        :raises WorkerError: the controllers would take the workers for brokers on machines of their own
+        :raises WorkerError: controllers or other brokers would take the workers for brokers on machines of their own
         """
-        if self._ids and metadata_level < WORKERS_LEVEL:
+        if not self._ids:
+            return
+        if image.metadata_version < WORKERS_LEVEL:
             raise WorkerError(
                 f"num.workers needs metadata.version {WORKERS_LEVEL}; start the broker without that setting, and run: "
                 "klamm features upgrade",
+                needs_a_human=True,
+            )
+        if older := image.unaware_of_workers:
+            raise WorkerError(
+                f"num.workers needs this version of Klamm on all brokers; upgrade or unregister broker {older[0]}",
                 needs_a_human=True,
             )
         self._tell(MAY_REGISTER)
@@ -133,11 +141,18 @@ class Workers:
         assert orders is not None
         with contextlib.suppress(BrokenPipeError):
             orders.close()
-        # The signal ends a worker at once if it comes before the worker has opened anything.
-        in_order = code == STOPPED or (self._is_stopping and code == -signal.SIGTERM)
+        # SIGTERM ends a worker at once if it comes before the worker has opened anything.
+        in_order = self._is_stopping and code in (STOPPED, -signal.SIGTERM)
         logger.log(logging.INFO if in_order else logging.ERROR, "worker_ended broker=%d exit_code=%d", worker_id, code)
         if not in_order and self.failure is None:
-            how = f"was killed by signal {-code}" if code < 0 else f"has failed, and said why above (exit code {code})"
-            self.failure = WorkerError(f"its worker {worker_id} {how}", needs_a_human=code == NEEDS_A_HUMAN)
+            self.failure = WorkerError(f"its worker {worker_id} {_how(code)}", needs_a_human=code == NEEDS_A_HUMAN)
         self._changed.set()
         self._on_end()
+
+
+def _how(code: int) -> str:
+    if code < 0:
+        return f"was killed by signal {-code}"
+    if code == STOPPED:
+        return "was stopped by somebody else; to stop a broker for good, stop its first process"
+    return f"has failed, and said why above (exit code {code})"

@@ -51,8 +51,8 @@ def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Ma
         raise KafkaConfigurationError(
             f"{NUM_WORKERS.name}={count}: node.id must be below {WORKER_ID_STEP}, because workers get the ids above"
         )
-    for name, address in advertised.items():
-        _check_last_port(count, name, address.port)
+    for host in {address.host for address in advertised.values()}:
+        check_ports(count, {f"the advertised {name}": at.port for name, at in advertised.items() if at.host == host})
     key_store = None if network.certificates is None else network.certificates.current.key_store
     if key_store is not None:
         names = node_names(key_store.names.uris)

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
+from ...cluster.broker import KNOWS_WORKERS
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
 from ...cluster.records import broker_change_record, unregister_broker_record
 from ...cluster.topic_config import TopicConfig
@@ -144,6 +145,17 @@ def _worker_error(
 ) -> ItemError | None:
     """Replicas were placed by what is known of their brokers, so no registration may change that (rule 30)."""
     broker_id, worker_of = BrokerId(command.broker_id), _worker_of(command, version)
+    if command.metadata_version < KNOWS_WORKERS and image.workers:
+        return ItemError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"broker {broker_id} has an older version of Klamm, which does not know the workers of this cluster; start "
+            "the version that the other brokers have",
+        )
+    if worker_of is not None and (older := image.unaware_of_workers):
+        return ItemError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"broker {older[0]} has an older version of Klamm, which does not know workers; upgrade it first",
+        )
     problem = None
     if existing is not None:
         if existing.worker_of != worker_of:

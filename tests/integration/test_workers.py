@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import subprocess
 import sys
 import threading
@@ -201,9 +199,9 @@ def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Node
         nodes.start(1)
         nodes.wait_until_ready()
 
-        os.kill(nodes.worker(2).pid, signal.SIGKILL)
-        assert nodes.processes[2].wait(90) == 1
-        assert "its worker 1002 was killed by signal 9" in nodes.log(2)
+        nodes.worker(2).terminate()
+        assert nodes.processes[2].wait(90) == 1, "so that systemd starts it again"
+        assert "its worker 1002 was stopped by somebody else" in nodes.log(2)
         assert (nodes.folder / "2" / ".kafka_cleanshutdown").exists()
         nodes.start(2)
         nodes.wait_until_ready()
@@ -211,7 +209,9 @@ def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Node
 
 def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
     def restart(workers: int) -> None:
-        nodes.processes[3].terminate()
+        children = _children(nodes.processes[3])
+        for process in (nodes.processes[3], *children):  # as systemd does
+            process.terminate()
         assert nodes.processes[3].wait(90) == 0
         nodes.start(3, workers=workers)
 

@@ -19,7 +19,7 @@ from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
-from klamm.cluster.broker import TRANSACTION_VERSION
+from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.state import Applied
@@ -91,6 +91,7 @@ class SimulatedBroker:
                         killed_broker_epoch=log_manager.killed_broker_epoch,
                         log_dir_id=log_manager.log_dir_id.bytes,
                         transaction_version=TRANSACTION_VERSION,
+                        metadata_version=METADATA_VERSION,
                         worker_of=self.cluster.workers.get(self.broker_id),
                     ),
                 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from klamm.broker.config import BrokerConfig
 from klamm.broker.workers.errors import WorkerError
 from klamm.broker.workers.processes import Workers
 from klamm.broker.workers.readiness import why_workers_are_missing
+from klamm.cluster.broker import KNOWS_WORKERS
 from klamm.cluster.features import WORKERS_LEVEL
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError
@@ -56,6 +58,7 @@ def test_ports_that_the_system_chooses_stay_so() -> None:
         ({"http.listener": "127.0.0.1:9094"}, "KAFKA needs the ports 9092 to 9094, but http.listener has 9094"),
         ({"http.listener": "127.0.0.1:65534"}, "there are none above 65535"),
         ({"advertised.listeners": "KAFKA://kafka.example:65535"}, "there are none above 65535"),
+        ({"advertised.listeners": "KAFKA://h:30000,GRPC://h:30001"}, "but the advertised GRPC has 30001"),
     ],
 )
 def test_settings_without_room_for_workers_are_refused(changed: dict[str, str], told: str) -> None:
@@ -92,11 +95,18 @@ def test_the_certificate_of_a_node_must_name_its_workers(tmp_path: Path) -> None
     assert (worker.network.cluster, worker.ports["NODES"]) == ("orders", 9393)
 
 
-def test_no_worker_registers_with_controllers_that_would_take_it_for_a_machine() -> None:
-    with pytest.raises(WorkerError, match="klamm features upgrade") as raised:
-        Workers([BrokerId(1002)], {}, lambda: None).let_register(WORKERS_LEVEL - 1)
+@pytest.mark.parametrize(
+    ("level", "of_other", "told"),
+    [(WORKERS_LEVEL - 1, KNOWS_WORKERS, "klamm features upgrade"), (WORKERS_LEVEL, 1, "or unregister broker 3")],
+)
+def test_no_worker_registers_with_nodes_that_would_take_it_for_a_machine(level: int, of_other: int, told: str) -> None:
+    cluster = cluster_of(2)
+    cluster.register(3, metadata_version=of_other)
+    image = replace(cluster.image, metadata_version=level)
+    with pytest.raises(WorkerError, match=told) as raised:
+        Workers([BrokerId(1002)], {}, lambda: None).let_register(image)
     assert raised.value.needs_a_human
-    Workers([], {}, lambda: None).let_register(0)
+    Workers([], {}, lambda: None).let_register(image)
 
 
 def test_a_broker_is_not_ready_without_a_worker_that_has_replicas() -> None:

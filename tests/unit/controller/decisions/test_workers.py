@@ -100,6 +100,20 @@ def test_no_registration_changes_whose_worker_a_broker_is() -> None:
     assert "broker 1 has workers" in cluster.register(1, worker_of=2).error_message
 
 
+def test_rule_30_workers_and_brokers_that_do_not_know_them_are_never_in_one_cluster() -> None:
+    """Such a leader would acknowledge a record on two workers, while the controllers keep a third replica eligible."""
+    cluster = cluster_of(1)
+    cluster.register(2, metadata_version=1)
+    refused = cluster.register(1001, worker_of=1)
+    assert (refused.error_code, "broker 2 has an older" in refused.error_message) == (
+        ErrorCode.UNSUPPORTED_VERSION,
+        True,
+    )
+    cluster.register(2)
+    assert not cluster.register(1001, worker_of=1).error_code
+    assert cluster.register(2, metadata_version=1).error_code == ErrorCode.UNSUPPORTED_VERSION
+
+
 def test_older_decisions_know_no_workers() -> None:
     """An older controller does not read the field, and all must decide in the same way."""
     cluster = with_workers({1: 2})
