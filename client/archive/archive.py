@@ -58,6 +58,8 @@ class ArchivedTopic:
     """By partition: how far that backup has read, also where it found no record."""
     lifetime: Mapping[str, str] = field(default_factory=dict)
     """The values of `LIFETIME_SETTINGS` that applied, wherever they were set."""
+    has_old_offsets: bool = False
+    """True if its last backup could not read the offsets of groups, so they are from an earlier one, or missing."""
     may_lack_deletions: bool = False
     """True if compaction may have removed a tombstone before it was copied."""
 
@@ -77,8 +79,6 @@ class Manifest:
     quotas: list[dict[str, Any]] = field(default_factory=list)
     users: list[str] = field(default_factory=list)
     """Only their names. What is stored of their passwords has a file of its own."""
-    has_old_offsets: bool = False
-    """True if the last backup could not read those of groups, so that `groups` is from an earlier one, or empty."""
 
     def access_control_entries(self) -> list[AccessControlEntry]:
         """:raises KeyError: one of `acls` lacks a field, or has an unknown value"""

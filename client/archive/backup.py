@@ -197,7 +197,7 @@ def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
     if before is None:
         return now
     names = {topic.name for topic in now.topics}
-    renewed = set() if now.has_old_offsets else names
+    renewed = {topic.name for topic in now.topics if not topic.has_old_offsets}
     groups = {group: [row for row in rows if row[0] not in renewed] for group, rows in before.groups.items()}
     for group, rows in now.groups.items():
         groups[group] = sorted([*groups.get(group, ()), *rows])
@@ -252,13 +252,13 @@ async def _describe(
                 _changed(described[resource], "TOPIC"),
                 folders[topic.name],
                 is_complete=False,
+                has_old_offsets=groups is None,
                 lifetime={each.name: each.value for each in described[resource] if each.name in LIFETIME_SETTINGS},
             )
             for topic, resource in zip(topics, resources, strict=True)
         ],
         settings=_changed(described[everywhere], "CLUSTER"),
         groups=groups or {},
-        has_old_offsets=groups is None,
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
         users=sorted({each.user for each in await admin.describe_user_scram_credentials()}),

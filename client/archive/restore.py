@@ -110,7 +110,7 @@ async def restore(
                 await _check_times(archive, admin, topic, done[topic.name])
         restored = Restored(
             incomplete=[topic.name for topic in chosen if not topic.is_complete],
-            has_old_offsets=manifest.has_old_offsets,
+            has_old_offsets=any(topic.has_old_offsets for topic in chosen),
             lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
         )

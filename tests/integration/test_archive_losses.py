@@ -231,7 +231,7 @@ def test_offsets_of_groups_without_a_coordinator_stay_in_the_backup(tmp_path: Pa
         copied = asyncio.run(back_up(tmp_path, bootstrap_servers=servers, request_timeout_ms=4_000))
     manifest = Archive(tmp_path).read()
     assert manifest is not None
-    assert (sorted(manifest.groups), manifest.has_old_offsets) == (["a", "b"], True)
+    assert (sorted(manifest.groups), manifest.topics[0].has_old_offsets) == (["a", "b"], True)
     assert copied.skipped[0].startswith("the offsets of groups") and "no broker serves" in copied.skipped[0]
 
 
