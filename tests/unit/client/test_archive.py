@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
-from klamm.client.archive.archive import CREDENTIALS, Archive, Manifest
+from klamm.client.archive.archive import CREDENTIALS, Archive, ArchivedTopic, Manifest
 from klamm.client.archive.backup import Copied, _copy
 from klamm.client.archive.restore import Restored, _restore_rules
 from klamm.client.security_admin import ClientQuota, StoredCredential
@@ -51,7 +51,8 @@ def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
                 cluster.topics["orders"][1][0].leader = None
                 (topic,) = await admin.describe_topics(["orders"])
             async with AsyncAdmin(**servers) as admin, AsyncConsumer(**servers) as consumer:
-                await _copy(Archive(tmp_path), "orders", admin, consumer, topic, copied)
+                known = ArchivedTopic("orders", str(topic.topic_id), 2, 1, {}, "orders")
+                await _copy(Archive(tmp_path), known, admin, consumer, topic, copied)
         return copied
 
     tmp_path.chmod(0o755)  # it was there before

@@ -68,7 +68,7 @@ class Groups:
     async def leave(self, request: LeaveRequest) -> Any:
         return self._ask(request)
 
-    async def list_groups(self, states: Sequence[str], types: Sequence[str]) -> Any:
+    async def list_groups(self, states: Sequence[str], types: Sequence[str], served: object) -> Any:
         return self._ask((tuple(states), tuple(types)))
 
     async def describe_groups(self, group_ids: Sequence[str]) -> Any:
@@ -315,7 +315,7 @@ def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest
     count = 0
 
     class Listing(Groups):
-        async def list_groups(self, states: Sequence[str], types: Sequence[str]) -> Any:
+        async def list_groups(self, states: Sequence[str], types: Sequence[str], served: object) -> Any:
             asyncio.get_running_loop().call_soon(another_turn)
             return ErrorCode.NONE, groups
 
