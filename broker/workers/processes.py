@@ -4,7 +4,7 @@ Each is a whole broker, and shares nothing with the others. They load their logs
 register after it, and hand over their leaderships at the same time as it does. If one of them ends, the broker and the
 rest stop in order, so that whatever supervises the broker starts it again as a whole.
 
-They are started anew and not forked, because gRPC does not survive a fork. Their logs go to the broker's stderr.
+Each is a new Python process, because gRPC does not survive a fork. Their logs go to the broker's stderr.
 """
 
 from __future__ import annotations

@@ -65,9 +65,9 @@ def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Ma
 
 
 def check_ports(count: int, ports: Mapping[str, int], single: Mapping[str, int] | None = None) -> None:
-    """Checks that each of `ports` has room for all workers. `single` are further ports that only the first one has.
+    """Checks that each of `ports` has room for all workers. Only the first worker uses the ports in `single`.
 
-    :raises KafkaConfigurationError: one has not
+    :raises KafkaConfigurationError: two ports are too close together, or one is too high
     """
     for name, port in ports.items():
         _check_last_port(count, name, port)
