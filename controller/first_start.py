@@ -10,6 +10,9 @@ asked:
     one has data, and does not count it as a voter    it can only join, and be given a vote then
     none has                                          it is new, also if the others have already started
     none answers                                      as at the first start of a quorum: it counts as new
+
+Controllers that start together answer at different moments: one may not listen yet when it is asked, and be known to
+another by the time that one answers. So the question is repeated a few times before nobody can tell.
 """
 
 from __future__ import annotations
@@ -28,6 +31,8 @@ from ..proto.node_network import TCP, NodeNetwork
 from .raft.contract import JOIN_INSTEAD, WAY_OUT, DataFolderError
 
 ANSWER_SECONDS = 3.0
+ROUNDS_MAX = 5
+PAUSE_SECONDS = 0.4
 
 Answers = Mapping[NodeId, DescribeQuorumResponse | None]
 """The answer of each other controller, or None."""
@@ -50,16 +55,31 @@ async def check_is_new(
         running = await ask(voters[node_id], network)
         if running is not None and running.cluster_id and running.controller_id != node_id:
             raise DataFolderError(f"controller {running.controller_id} runs at {voters[node_id]}. {JOIN_INSTEAD}")
-    answers = dict(zip(others, await asyncio.gather(*(ask(voters[other], network) for other in others)), strict=True))
+    answers = await _ask_all(node_id, {other: voters[other] for other in others}, network)
     reason = why_not_new(node_id, answers, quorum_id)
     if reason is not None:
         raise DataFolderError(reason)
     return not others or any(answer is not None for answer in answers.values())
 
 
+async def _ask_all(node_id: NodeId, others: Mapping[NodeId, Address], network: NodeNetwork) -> Answers:
+    """Asks all others, and then again those who have told nothing, as long as one of them is known to take part."""
+    answers: dict[NodeId, DescribeQuorumResponse | None] = dict.fromkeys(others)
+    for number in range(ROUNDS_MAX):
+        if number:
+            await asyncio.sleep(PAUSE_SECONDS)
+        known = _known(node_id, answers)
+        asked = [other for other in others if not known.get(other)]
+        answers.update(zip(asked, await asyncio.gather(*(ask(others[other], network) for other in asked)), strict=True))
+        known = _known(node_id, answers)
+        if not _silent(known) or any(node_id in participants for participants in known.values()):
+            break
+    return answers
+
+
 def why_not_new(node_id: NodeId, answers: Answers, quorum_id: str) -> str | None:
     """Returns why this controller must not start as new, and what to do; None if it may."""
-    known = {other: _participants(answer, answers, node_id) for other, answer in answers.items() if answer is not None}
+    known = _known(node_id, answers)
     for other, answer in answers.items():
         if answer is not None and known[other] and answer.quorum_id not in ("", quorum_id):
             return (
@@ -79,13 +99,23 @@ def why_not_new(node_id: NodeId, answers: Answers, quorum_id: str) -> str | None
             "is lost, or its disk is not mounted. If it started as a new controller, acknowledged data could be lost. "
             f"{WAY_OUT}"
         )
-    silent = sorted(set().union(*known.values()) - {other for other, participants in known.items() if participants})
+    silent = _silent(known)
     if silent:
         return (
             f"the quorum is running, but controller {silent[0]} does not answer, and may know whether controller "
             f"{node_id} has lost its data. Start controller {silent[0]} first, and try again. {WAY_OUT}"
         )
     return None
+
+
+def _known(node_id: NodeId, answers: Answers) -> dict[NodeId, set[NodeId]]:
+    """Returns who has taken part, according to each controller that has answered."""
+    return {other: _participants(answer, answers, node_id) for other, answer in answers.items() if answer is not None}
+
+
+def _silent(known: Mapping[NodeId, set[NodeId]]) -> list[NodeId]:
+    """Returns the controllers that have taken part, but have not told whom they know."""
+    return sorted(set().union(*known.values()) - {other for other, participants in known.items() if participants})
 
 
 def _participants(answer: DescribeQuorumResponse, answers: Answers, node_id: NodeId) -> set[NodeId]:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 from klamm.cluster.process.node_config import Address
+from klamm.controller import first_start
 from klamm.controller.first_start import check_is_new, why_not_new
 from klamm.controller.raft.contract import DataFolderError
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
@@ -55,6 +56,40 @@ def test_nobody_can_be_asked() -> None:
     voters = {NodeId(number): Address("127.0.0.1", number) for number in (1, 2, 3)}  # nobody listens there
     assert asyncio.run(check_is_new(NodeId(3), voters, "q")) is False
     assert asyncio.run(check_is_new(NodeId(3), {NodeId(3): voters[NodeId(3)]}, "q")) is True
+
+
+@pytest.mark.parametrize(
+    ("of_first", "of_second", "reason"),
+    [
+        ([None, says(1, 2)], [says(2, 1)], None),  # the first was asked a moment before it listened
+        ([WITHOUT_DATA, None, says(1, 2)], [says(2, 1), None], None),
+        ([None, says(1, 2, 3)], [says(2, 1)], "has taken part in this quorum before, says controller 1"),
+        ([None], [says(2, 1)], "controller 1 does not answer"),
+        ([None], [says(2, 1), None], "controller 1 does not answer"),  # what the second has said still counts
+        ([None], [says(2, 1), WITHOUT_DATA], "controller 1 does not answer"),
+    ],
+)
+def test_it_asks_again_while_the_others_form_the_quorum(
+    of_first: list[DescribeQuorumResponse | None],
+    of_second: list[DescribeQuorumResponse | None],
+    reason: str | None,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each of the two gives its answers in turn, and then repeats the last."""
+    left = {1: list(of_first), 2: list(of_second)}
+
+    async def ask(address: Address, _: object) -> DescribeQuorumResponse | None:
+        answers = left[address.port]
+        return answers.pop(0) if len(answers) > 1 else answers[0]
+
+    monkeypatch.setattr(first_start, "ask", ask)
+    monkeypatch.setattr(first_start, "PAUSE_SECONDS", 0)
+    voters = {NodeId(number): Address("127.0.0.1", number) for number in (1, 2, 3)}
+    if reason is None:
+        assert asyncio.run(check_is_new(NodeId(3), voters, "q")) is True
+    else:
+        with pytest.raises(DataFolderError, match=reason):
+            asyncio.run(check_is_new(NodeId(3), voters, "q"))
 
 
 def test_a_controller_without_a_list_of_voters_begins_no_quorum_of_its_own() -> None:
