@@ -98,7 +98,17 @@ class HardenedRaft(RaftMessages):
         leader = self._SyncObj__raftLeader
         if leader is not None and leader.id == node_id and self._SyncObj__raftState == FOLLOWER:
             self._leader_heard_at = float("-inf")
-            self._shorten_election_deadline(self._config.lost_leader_timeout_ms_max)
+            self._campaign_within(self._turn_after(node_id) * self._config.lost_leader_timeout_ms_max)
+
+    def _turn_after(self, leader_id: NodeId) -> float:
+        """When this voter campaigns, as a fraction of the time that all of them have.
+
+        They all notice the leader's end at the same moment. So they can take turns, in the order of their ids after the
+        leader's: the first need not wait long, and no vote is split. It does leave the others a moment to notice.
+        """
+        others = {*self.voters.voters, self._self_id} - {leader_id}
+        order = sorted(others, key=lambda node_id: (node_id < leader_id, node_id))
+        return (order.index(self._self_id) + self._random.uniform(0.1, 0.2)) / len(order)
 
     def connection_made(self) -> None:
         """A peer can be reached. If there is no leader, there is no need to wait for the whole timeout."""
@@ -157,7 +167,10 @@ class HardenedRaft(RaftMessages):
         return self._SyncObj__raftElectionDeadline
 
     def _shorten_election_deadline(self, timeout_ms_max: int) -> None:
-        deadline = self._now() + self._random.random() * timeout_ms_max / 1000
+        self._campaign_within(self._random.random() * timeout_ms_max)
+
+    def _campaign_within(self, delay_ms: float) -> None:
+        deadline = self._now() + delay_ms / 1000
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, deadline)
 
     def _take_snapshot(self, snapshot: Snapshot) -> None:

@@ -1,12 +1,13 @@
-"""A leader hands over to a voter that has the whole log, without an election time-out."""
+"""Elections without a time-out: a leader hands over to a voter with the whole log, or dies and voters take turns."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from klamm.controller.raft.contract import RaftRole
+import pytest
+from klamm.controller.raft.contract import RaftConfig, RaftRole
 from klamm.proto.identifiers import NodeId
-from klamm.proto.raft_pb2 import RaftMessage, TimeoutNow
+from klamm.proto.raft_pb2 import AppendEntries, RaftMessage, TimeoutNow
 from unit.controller.raft.raft_by_hand import Node, entries
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, Quorum, run_quorum
 
@@ -65,3 +66,17 @@ def test_another_controller_leads_without_a_time_out(tmp_path: Path) -> None:
         await quorum.nodes[heir].propose(b"two", timeout_ms=5_000)
 
     run_quorum(tmp_path, test, config=NO_HEARTBEATS)
+
+
+@pytest.mark.parametrize(("nodes", "leader", "turn"), [(3, 2, 0), (3, 1, 1), (5, 4, 0), (5, 3, 1), (5, 1, 3)])
+def test_after_the_death_of_the_leader_each_voter_campaigns_early_in_its_turn(
+    nodes: int, leader: int, turn: int
+) -> None:
+    node = Node(nodes=nodes)
+    node.receive(leader, append_entries=AppendEntries(term=1))
+    node.core.connection_changed(NodeId(leader), False)
+    lost_ms = node.clock.now_ms
+    while not any(message.HasField("request_vote") for _, message in node.core.step()):
+        node.clock.now_ms += 1
+    turn_ms = RaftConfig().lost_leader_timeout_ms_max / (nodes - 1)
+    assert turn + 0.1 <= (node.clock.now_ms - lost_ms) / turn_ms <= turn + 0.25
