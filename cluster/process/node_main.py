@@ -27,6 +27,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...proto.local_sockets import close_connections_to_nodes
 from ...proto.node_network import NodeNetwork
 from ...proto.tls.certificates import look_at_all, watch_all
+from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, tell_starter
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
@@ -121,6 +122,9 @@ def run_process(
     for remark in config.remarks:
         logger.warning("%s: %s", given.config, remark)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # the node reports broken connections itself
+    import grpc  # only now: it reads that variable when it is imported
+
+    read_without_pool(os.environ, grpc.__version__)
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
         return runner.run(run(config))
 
