@@ -88,16 +88,13 @@ class Request(NamedTuple):
     topics: list[Topic]
 
 
+OneBatch = tuple[str | None, int, int, str, UUID | None, int, int, int]
+"""A request with one batch: transactional id, acks, time-out in ms, the topic's name and id, and the fields of its
+`Partition`. Most requests are like that, and a plain tuple is made fastest."""
+
+
 def read_request(frame: bytearray, position: int, version: int) -> Request:
     """Decodes a request. :raises WireError: the bytes are not a produce request."""
-    if version >= FLEXIBLE:
-        request = _read_one_batch(frame, position, version)
-        if request is not None:
-            return request
-    return _read_any(frame, position, version)
-
-
-def _read_any(frame: bytearray, position: int, version: int) -> Request:
     flexible = version >= FLEXIBLE
     cursor = WireReader(frame, position, flexible)
     transactional_id = cursor.nullable_string()
@@ -119,11 +116,8 @@ def _read_any(frame: bytearray, position: int, version: int) -> Request:
     return Request(transactional_id, acks, timeout_ms, topics)
 
 
-def _read_one_batch(frame: bytearray, position: int, version: int) -> Request | None:
-    """Decodes a request with one batch in a third of the time. Returns None for any other request.
-
-    Most requests are like that.
-    """
+def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch | None:
+    """Decodes a flexible request with one batch in a third of the time. Returns None for any other request."""
     try:
         length, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
         transactional_id = None
@@ -164,7 +158,12 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> Request | 
     end = position + size - 1
     if size < 1 or frame[end : end + 3] != _NO_TAGS_AT_ALL:
         return None
-    return Request(transactional_id, acks, timeout_ms, [Topic(name, topic_id, [Partition(number, position, end)])])
+    return transactional_id, acks, timeout_ms, name, topic_id, number, position, end
+
+
+def _request_of(one: OneBatch) -> Request:
+    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
+    return Request(transactional_id, acks, timeout_ms, [Topic(name, topic_id, [Partition(number, start, end)])])
 
 
 def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | Deferred | None:
@@ -174,7 +173,35 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
         the connection is then the only way to tell the client.
     """
     version = context.api_version
-    request = read_request(frame, position, version)
+    one = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
+    if one is None:
+        return _handle_any(frame, read_request(frame, position, version), context)
+    # A short way for one well-formed batch outside of transactions. It must come to the same result as the long one.
+    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
+    if topic_id is not None:
+        name = context.broker.image().topic_names.get(topic_id, "")
+    is_plain = transactional_id is None and name and name not in INTERNAL_TOPICS
+    if not is_plain or _complaint_about(frame, start, end, version, None) is not None:
+        return _handle_any(frame, _request_of(one), context)
+    forbidden = context.partitions.produce_error(name, None)
+    if forbidden is not None:
+        return _answer_one(context, one, name, [forbidden])
+    batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
+    if not 0 <= timeout_ms <= TIMEOUT_MS_MAX:
+        timeout_ms = _within_limits(timeout_ms)
+    appender = context.broker.replica_manager.appender
+    outcomes = appender.append(batches, acks, timeout_ms)
+    if isinstance(outcomes, list):
+        return _answer_one(context, one, name, outcomes)
+    return Deferred(outcomes, partial(_answer_one, context, one, name), appender.holds(batches))
+
+
+def _within_limits(timeout_ms: int) -> int:
+    return max(0, min(timeout_ms, TIMEOUT_MS_MAX))
+
+
+def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
+    version = context.api_version
     topic_names = context.broker.image().topic_names if version >= TOPIC_IDS else {}
     view = memoryview(frame)
     transaction = None if request.transactional_id is None else _transaction_of(request.transactional_id, version)
@@ -205,7 +232,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
             refused.append(outcome)
             if outcome is None:
                 accepted.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
-    timeout_ms = max(0, min(request.timeout_ms, TIMEOUT_MS_MAX))
+    timeout_ms = _within_limits(request.timeout_ms)
     appender = context.broker.replica_manager.appender
     outcomes = appender.append(accepted, request.acks, timeout_ms, transaction)
     if isinstance(outcomes, list):
@@ -288,6 +315,13 @@ def _old_format(magic: int) -> ProduceOutcome:
 # --- the response ----------------------------------------------------------------------------------------------
 
 
+def _answer_one(context: RequestContext, one: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]) -> Parts | None:
+    _, acks, _, _, topic_id, number, _, _ = one
+    if acks and not outcomes[0].error:
+        return (_answer_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
+    return _answer(context, _request_of(one), (name,), (None,), outcomes)
+
+
 def _answer(
     context: RequestContext,
     request: Request,
@@ -320,7 +354,8 @@ def write_answer(
     version = context.api_version
     flexible = version >= FLEXIBLE
     if flexible and len(outcomes) == 1 and len(names) == 1 and not outcomes[0].error:
-        return (_answer_of_one_batch(request.topics[0], version, outcomes[0]),)
+        topic = request.topics[0]
+        return (_answer_of_one_batch(topic.name, topic.topic_id, topic.partitions[0].number, version, outcomes[0]),)
     answer = WireWriter(flexible)
     hints: LeaderHints | None = None
     rest = iter(outcomes)
@@ -347,12 +382,12 @@ def write_answer(
     return (answer.getvalue(),)
 
 
-def _answer_of_one_batch(topic: Topic, version: int, outcome: ProduceOutcome) -> bytes:
+def _answer_of_one_batch(name: str, topic_id: UUID | None, number: int, version: int, outcome: ProduceOutcome) -> bytes:
     """Like `write_answer`, for one partition without an error, in flexible versions."""
     append_time = outcome.log_append_time_ms
     appended = _ONE_APPENDED.pack(
         2,  # one partition
-        topic.partitions[0].number,
+        number,
         0,  # no error
         -1 if outcome.base_offset is None else outcome.base_offset,
         -1 if append_time is None else append_time,
@@ -365,9 +400,9 @@ def _answer_of_one_batch(topic: Topic, version: int, outcome: ProduceOutcome) ->
         0,  # no tagged fields
     )
     if version >= TOPIC_IDS:
-        return b"\2" + (_ZERO_ID if topic.topic_id is None else topic.topic_id.bytes) + appended
-    name = topic.name.encode()
-    return b"\2" + uvarint(len(name) + 1) + name + appended
+        return b"\2" + (_ZERO_ID if topic_id is None else topic_id.bytes) + appended
+    text = name.encode()
+    return b"\2" + uvarint(len(text) + 1) + text + appended
 
 
 def _write_partition(answer: WireWriter, version: int, index: int, outcome: ProduceOutcome) -> None:

@@ -9,7 +9,7 @@ from typing import Final, cast
 
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError
-from ....proto.record_batch import HEADER_SIZE, Buffer, RecordBatchHeader
+from ....proto.record_batch import COMPRESSION_MASK, HEADER_SIZE, Buffer, RecordBatchHeader
 from ....proto.record_check import RecordCheck
 from ....proto.record_compression import produced_records_of
 from .batch_preparation import correct
@@ -36,7 +36,7 @@ def prepare_in_line(
     recompresses = needs_recompression(header, config.compression_type)
     if recompresses and header.size_bytes > IN_LINE_BYTES_MAX:
         return None
-    if header.compression:
+    if header.attributes & COMPRESSION_MASK:
         if header.size_bytes > IN_LINE_DECOMPRESSED_BYTES_MAX:
             return None
         try:
@@ -58,7 +58,8 @@ def prepare_in_line(
         return None
     if reads_again or recompresses:
         return correct(records, header, config, wall_ms, bytes(plain[position:end]), check)
-    return PreparedBatch(*with_times(records, header, config, check), config)
+    records, header = with_times(records, header, config, check)
+    return PreparedBatch(records, header, config)
 
 
 def _in_place(records: Buffer, start: int) -> tuple[bytes, int, int]:

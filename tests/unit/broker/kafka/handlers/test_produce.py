@@ -18,7 +18,7 @@ from harness.kafka_messages import hostile
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
 from kio.schema.errors import ErrorCode
-from klamm.broker.kafka.handlers.produce import _read_any, _read_one_batch
+from klamm.broker.kafka.handlers.produce import _read_one_batch, _request_of, read_request
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from klamm.proto.errors import KafkaStorageError
 
@@ -331,8 +331,27 @@ def test_the_short_way_through_a_request_finds_what_the_long_one_finds(
             short = _read_one_batch(frame, 4, version)
             if short is not None:
                 taken += 1
-                assert short == _read_any(frame, 4, version)
+                assert _request_of(short) == read_request(frame, 4, version)
     assert taken > 50
+
+
+@pytest.mark.parametrize("version", [9, NEWEST])
+def test_a_single_batch_gets_the_same_answer_as_one_among_others(tmp_path: Path, version: int) -> None:
+    async def test(broker: OneBroker, client: KafkaClient) -> None:
+        for name in ("alone", "among", "other"):
+            await broker.create_topic(name, [1])
+        damaged = batch()[:-1] + b"\xff"
+        cases = [(0, batch(), 1), (0, batch(), -1), (0, batch(), 2), (7, batch(), 1), (0, damaged, 1), (0, b"x", 1)]
+        errors = set()
+        for number, records, acks in cases:
+            (alone,) = await produce(broker, client, {"alone": {number: records}}, version, acks)
+            topics: dict[str, dict[int, bytes | None]] = {"among": {number: records}, "other": {0: batch()}}
+            among, _ = await produce(broker, client, topics, version, acks)
+            assert alone == among
+            errors.add(alone.error_code)
+        assert len(errors) == 5
+
+    run(tmp_path, test)
 
 
 @pytest.mark.parametrize("version", [12, 13])
