@@ -33,8 +33,15 @@ class Driver:
     needed it. It never ends the run: the other rows may have taken hours.
     """
 
-    def __init__(self, rows: Sequence[Row], scale: float, systems: Mapping[str, MakeCluster] = SYSTEMS) -> None:
-        """The rows run in the given order, and the first system is the first in the first round."""
+    def __init__(
+        self, rows: Sequence[Row], scale: float, systems: Mapping[str, MakeCluster] = SYSTEMS, turns: int = 1
+    ) -> None:
+        """The rows run in the given order, and the first system is the first in the first round.
+
+        With more than one of `turns`, all clusters run side by side, and each row runs so often on each of them in a
+        round. That is not so for a row that needs a cluster for itself.
+        """
+        self._turns = turns
         self._rows = rows
         self._scale = scale
         self._systems = systems
@@ -59,7 +66,7 @@ class Driver:
                 what = f"rows {' '.join(row.key for row in group)}"
                 if rounds_max > 1:
                     what = f"round {number + 1} of {rounds_max}: {what}"
-                if group[0].brokers == 1:
+                if group[0].brokers == 1 or (self._turns > 1 and not group[0].alone):
                     _tell(f"{what}, {' and '.join(systems)} side by side")
                     self._run_side_by_side(systems, group)
                 else:
@@ -96,8 +103,9 @@ class Driver:
         try:
             for system in systems:
                 works[system] = self._start(system, group)
-            for number, row in enumerate(group):
-                for system in systems:
+            steps = [row for row in group for _ in range(1 if row.alone else self._turns)]
+            for number, row in enumerate(steps):
+                for system in reversed(systems) if self._turns > 1 and number % 2 else systems:
                     work = works[system]
                     if work is None:
                         continue
@@ -105,7 +113,7 @@ class Driver:
                     if not self._run_row(row, work):  # which may have left it broken
                         works[system] = None
                         _close(work.cluster)
-                        if left := group[number + 1 :]:
+                        if left := steps[number + 1 :]:
                             works[system] = self._start(system, left)
         finally:
             for work in works.values():

@@ -63,12 +63,12 @@ def row_of(
 
 @pytest.fixture
 def make_driver(monkeypatch: pytest.MonkeyPatch) -> Make:
-    def make(rows: list[Row], log: list[str], **others: Callable[[int], FakeCluster]) -> Driver:
+    def make(rows: list[Row], log: list[str], turns: int = 1, **others: Callable[[int], FakeCluster]) -> Driver:
         systems = {name: lambda brokers, name=name: FakeCluster(name, brokers, log) for name in (KLAMM, KAFKA)}
         systems |= others
         monkeypatch.setattr(driver_module, "environment", dict)
         monkeypatch.setattr(loads, "first_record", lambda *_: None)
-        return Driver(rows, 1.0, systems)
+        return Driver(rows, 1.0, systems, turns)
 
     return make
 
@@ -237,3 +237,12 @@ def test_clients_that_fail_tell_why(tmp_path: Path) -> None:
     program.write_text("raise ValueError('on purpose')\n")
     with pytest.raises(loads.ClientError, match="on purpose"):
         loads.run_together(program, [(), ()])
+
+
+def test_with_turns_both_clusters_are_up_and_neither_is_always_the_first(make_driver: Make) -> None:
+    log: list[str] = []
+    driver = make_driver([row_of("2", 3, log), row_of("10", 3, log, alone=True)], log, turns=3)
+    driver.run(1, lambda: None)
+    assert log[:10] == [f"{KLAMM}3", f"{KAFKA}3", *["2"] * 6, "closed", "closed"]
+    assert log[10:] == [f"{KLAMM}3", "10", "closed", f"{KAFKA}3", "10", "closed"]
+    assert driver.results["2"].figures["figure"] == {KLAMM: [3, 6, 7], KAFKA: [4, 5, 8]}  # their places in the log

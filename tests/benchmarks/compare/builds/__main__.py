@@ -5,7 +5,7 @@
 The rows are those of the comparison with Apache Kafka. Clients are the same for both builds, only the servers differ;
 row 12 measures this build's SDK with the brokers of both. Each round runs every row on both builds, and the next round
 in the opposite order. A ratio above 1 means that this build is better. It says something only if the whole spread lies
-on one side of 1: more rounds or a larger scale make the spread smaller. `HEAD` as the earlier build shows how large it
+on one side of 1: more turns or a larger scale make the spread smaller. `HEAD` as the earlier build shows how large it
 is where nothing has changed. On a busy machine, also look at the processor time of the servers (see rows.py).
 
 Nothing is published. Exit code 1 if a row failed or the earlier build could not be made, 2 if there is no such row.
@@ -62,7 +62,7 @@ def main() -> int:
     if arguments.kafka:
         systems[KAFKA] = ApacheKafka
     rows = rows_for_builds(set(keys))
-    rounds = _run(rows, arguments.rounds, arguments.scale, systems)
+    rounds = _run(rows, arguments.rounds, arguments.turns, arguments.scale, systems)
     lines = [
         line
         for row in sorted(rows, key=lambda row: list(BY_KEY).index(row.key))
@@ -79,13 +79,15 @@ def main() -> int:
     return 1 if failures else 0
 
 
-def _run(rows: Sequence[Row], rounds: int, scale: float, systems: dict[str, MakeCluster]) -> list[dict[str, RowResult]]:
+def _run(
+    rows: Sequence[Row], rounds: int, turns: int, scale: float, systems: dict[str, MakeCluster]
+) -> list[dict[str, RowResult]]:
     """The results of each round by themselves, so that they can be compared within it."""
     results = []
     for number in range(rounds):
         print(f"round {number + 1} of {rounds}", file=sys.stderr, flush=True)
         in_order = systems if number % 2 == 0 else dict(reversed(systems.items()))
-        driver = Driver(rows, scale, in_order)
+        driver = Driver(rows, scale, in_order, turns)
         driver.run(1, lambda: None)
         results.append(driver.results)
     return results
@@ -111,6 +113,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument(
         "--rounds", type=int, default=ROUNDS, help="how often each row runs on each build (default: %(default)s)"
     )
+    parser.add_argument("--turns", type=int, default=1, help="how often the builds take turns within a round")
     parser.add_argument("--scale", type=float, default=1.0, help="the share of the work to do (default: %(default)s)")
     parser.add_argument(
         "--settings", default="", help="KEY=VALUE ..., in quotes: settings for the brokers of this build alone"
