@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import os
 import re
 import sys
 from collections.abc import Sequence
@@ -109,7 +110,7 @@ class Attack:
 
     async def _round(self) -> None:
         visits = [self._plan.visit(next(self._numbers)) for _ in range(VISITS_AT_ONCE)]
-        begun_s = process_time()
+        begun_s, kernel_before_s = process_time(), os.times().system
         visitors = []
         for visit in visits:
             visitor = self._target.begin(visit, self._who)
@@ -126,7 +127,8 @@ class Attack:
         self._report.visits += len(visits)
         seconds = process_time() - begun_s
         if seconds > self._slow_s:
-            self._target.complain(f"{len(visits)} visits took {seconds:.1f} s")
+            kernel_s = os.times().system - kernel_before_s
+            self._target.complain(f"{len(visits)} visits took {seconds:.1f} s, {kernel_s:.1f} s of it in the kernel")
         peak_bytes = _PROCESS.memory_info().rss
         if self._peak_bytes and peak_bytes > self._peak_bytes + MEMORY_BYTES:
             self._target.complain(f"{len(visits)} visits took {(peak_bytes - self._peak_bytes) >> 20} MiB")
