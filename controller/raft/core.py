@@ -339,6 +339,12 @@ class RaftCore:
                 + ("" if observer is None else " with this directory id")
                 + "; format its folder with `python -m klamm.controller.format join`, and start it first",
             )
+        if observer.heard_at <= pending.asked_ms / 1000:  # it may have died, and the quorum would then need its vote
+            if now_ms - pending.asked_ms < _CHANGE_WAIT_MS:
+                return None
+            raise VoterChangeError(
+                ErrorCode.RESOURCE_NOT_FOUND, f"controller {wanted.node_id} does not answer; start it, and try again"
+            )
         if observer.is_learner:  # it would have to be admitted by a majority that may need its own vote
             raise VoterChangeError(
                 ErrorCode.POLICY_VIOLATION,

@@ -63,6 +63,16 @@ def test_a_controller_that_follows_does_not_count_before_it_is_added() -> None:
     assert not commit(network, "needs it now")
 
 
+def test_a_controller_that_has_just_died_gets_no_vote_although_it_has_the_whole_log() -> None:
+    network = quorum(nodes=1)
+    network.join(NEW)
+    network.run(3_000)
+    network.kill(NEW)
+    refused = outcome(network, VoterChange(Voter(NEW), any_directory=True))
+    assert isinstance(refused, VoterChangeError) and refused.error_code is ErrorCode.RESOURCE_NOT_FOUND
+    assert commit(network, "the quorum goes on")
+
+
 def test_a_new_controller_gets_the_log_before_it_gets_its_vote() -> None:
     network = quorum()
     for number in range(40):  # some of it is only in the snapshot
