@@ -19,8 +19,8 @@ BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all strangers at a listener together."""
 SECONDS_MAX: Final = 10.0
 _SWEEP_SECONDS: Final = 1.0
-TOGETHER_MAX: Final = 16
-"""Strangers that are served before the event loop looks for requests of other clients. They take about 2 ms."""
+TOGETHER_MAX: Final = 2
+"""Strangers that are served before the event loop looks for requests of other clients. Each takes about 0.1 ms."""
 
 
 class Stranger(Protocol):

@@ -15,8 +15,8 @@ PROGRAM = Path(__file__).with_name("login_load.py")
 USER, PASSWORD = "app", "a password"
 LOGINS_PER_SECOND = 1000
 RECORDS_PER_SECOND = 500
-SECONDS = 8
-TURNS = 3
+SECONDS = 4
+TURNS = 11
 TIMES_MAX = 2.0
 SETTINGS = {
     "listener.security.protocol.map": "GRPC:PLAINTEXT,KAFKA:SASL_PLAINTEXT",
