@@ -248,8 +248,13 @@ class FakeFileSystem:
         self._maybe_fail("replace", source)
         self._step()
         if source in self.folders:
-            self.folders = {_moved(path, source, target) for path in self.folders}
-            self.files = {_moved(path, source, target): file for path, file in self.files.items()}
+            # A deleted topic renames a folder for each partition, so only few paths may cost a function call.
+            below = source + "/"
+            folders = {source, *[path for path in self.folders if path.startswith(below)]}
+            self.folders -= folders
+            self.folders |= {target + path[len(source) :] for path in folders}
+            for path in [path for path in self.files if path.startswith(below)]:
+                self.files[target + path[len(source) :]] = self.files.pop(path)
             return
         self.files[target] = self.files.pop(source)
 
@@ -277,10 +282,6 @@ class FakeFileSystem:
 
 def _parent(path: str) -> str:
     return path.rpartition("/")[0] or "/"
-
-
-def _moved(path: str, source: str, target: str) -> str:
-    return target + path[len(source) :] if (path + "/").startswith(source + "/") else path
 
 
 def _mixed(old: Buffer, new: Buffer, sector_bytes: int, random: Random) -> bytearray:
