@@ -4,7 +4,7 @@ They get little time, and little memory: when it runs out, the ones that hold th
 whose requests are small, as they are in every honest login, do not notice.
 
 They also take turns. If thousands log in at once, a request of a client that has logged in waits for a few of them, not
-for all.
+for all. And on a busy broker, they still get their share.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all strangers at a listener together."""
 SECONDS_MAX: Final = 10.0
 _SWEEP_SECONDS: Final = 1.0
-TOGETHER_MAX: Final = 2
+TOGETHER_MIN: Final = 2
 """Strangers that are served before the event loop looks for requests of other clients. Each takes about 0.1 ms."""
+MORE_PER_SECOND: Final = 2_000
+"""More are served if the last turn of the event loop was long. So they get a fifth of the time of a busy broker."""
 
 
 class Stranger(Protocol):
@@ -49,6 +51,7 @@ class Strangers:
         self._per_ip: Counter[str] = Counter()
         self._held_bytes = 0
         self._waiting: deque[Callable[[], None]] = deque()
+        self._turn_began = 0.0
         self._sweep: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -84,6 +87,7 @@ class Strangers:
             broker can serve, some must succeed, instead of all running out of time.
         """
         if not self._waiting:
+            self._turn_began = self._loop.time()
             self._loop.call_soon(self._begin_turn)
         if has_begun:
             self._waiting.appendleft(serve)
@@ -91,7 +95,9 @@ class Strangers:
             self._waiting.append(serve)
 
     def _begin_turn(self) -> None:
-        for _ in range(min(TOGETHER_MAX, len(self._waiting))):
+        before, self._turn_began = self._turn_began, self._loop.time()
+        count = TOGETHER_MIN + int((self._turn_began - before) * MORE_PER_SECOND)
+        for _ in range(min(count, len(self._waiting))):
             self._loop.call_soon(self._waiting.popleft())
         if self._waiting:
             self._loop.call_soon(self._begin_turn)

@@ -328,6 +328,13 @@ def test_when_memory_for_strangers_is_short_those_go_who_hold_the_most(monkeypat
     run(test)
 
 
+@pytest.fixture
+def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Turns of the event loop count as short, however slow the machine is."""
+    monkeypatch.setattr(strangers, "MORE_PER_SECOND", 0)
+
+
+@pytest.mark.usefixtures("short_turns")
 def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() -> None:
     async def test(served: Serving) -> None:
         begun: list[int] = []
@@ -347,14 +354,15 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
                 await heartbeat(client)
                 for each in others:
                     assert (await each.receive())[1].error_code == ErrorCode.NONE
-        assert begun[0] <= strangers.TOGETHER_MAX
+        assert begun[0] <= strangers.TOGETHER_MIN
 
     run(test)
 
 
+@pytest.mark.usefixtures("short_turns")
 def test_strangers_take_turns_and_whoever_has_begun_a_login_goes_first() -> None:
     async def test(served: Serving) -> None:
-        most, order = strangers.TOGETHER_MAX, []
+        most, order = strangers.TOGETHER_MIN, []
         for number in range(3 * most):
             served.listener.strangers.wait_for_turn(partial(order.append, number), has_begun=number == most + 1)
         while len(order) < 3 * most:
@@ -364,6 +372,23 @@ def test_strangers_take_turns_and_whoever_has_begun_a_login_goes_first() -> None
         assert order == sorted(order, key=lambda number: (number != most + 1, number))
 
     run(test)
+
+
+def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With only a few of them in each turn, 400 clients could not log in within their time beside 100 producers."""
+
+    async def test() -> None:
+        loop, served, now = asyncio.get_running_loop(), list[int](), [0.0]
+        monkeypatch.setattr(loop, "time", lambda: now[0])
+        waiting = strangers.Strangers(per_ip_max=1)
+        for number in range(4 * 400):  # a login has four requests
+            waiting.wait_for_turn(partial(served.append, number), has_begun=False)
+        while len(served) < 4 * 400:
+            now[0] += 0.05  # what the producers take in each turn
+            await asyncio.sleep(0)
+        assert now[0] < strangers.SECONDS_MAX / 5
+
+    asyncio.run(test())
 
 
 # --- what a login is worth ---------------------------------------------------------------------------------------
