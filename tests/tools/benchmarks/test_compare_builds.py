@@ -201,7 +201,7 @@ class FakeDriver:
     runs: list[tuple[list[str], list[str]]]
     errors: list[str]
 
-    def __init__(self, rows: Sequence[Row], scale: float, systems: Mapping[str, MakeCluster]) -> None:
+    def __init__(self, rows: Sequence[Row], scale: float, systems: Mapping[str, MakeCluster], turns: int) -> None:
         self.runs.append(([row.key for row in rows], list(systems)))
         self.results = {row.key: one_round([scale], [2 * scale]) for row in rows}
         self.results[rows[0].key].errors = self.errors
