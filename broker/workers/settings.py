@@ -65,7 +65,7 @@ def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Ma
 
 
 def check_ports(count: int, ports: Mapping[str, int], single: Mapping[str, int] | None = None) -> None:
-    """Checks that each of `ports` has room for all workers. Only the first worker uses the ports in `single`.
+    """Checks that the ports of the workers fit after each of `ports`. Only the first worker uses those in `single`.
 
     :raises KafkaConfigurationError: two ports are too close together, or one is too high
     """
