@@ -7,21 +7,23 @@ Each prints "ready" and waits for a line. `produce` sends RATE records per secon
 prints median and 99th percentile, in ms, from the call until the acknowledgement. `logins` opens RATE connections per
 second, logs in with SCRAM-SHA-256 and closes them. It prints how many logins per second succeeded, and how many failed.
 
-The password is hashed once, not for each login: that would be the work of a thousand other machines.
+The password is hashed once, not for each login: that would be the work of a thousand other machines. For the same
+reason `logins` uses plain sockets. With asyncio's streams it took as much processor time as the broker.
 """
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hashlib
 import hmac
+import select
+import socket
 import struct
 import sys
 import time
+from collections.abc import Generator
 from functools import cache
 
-import uvloop
 from confluent_client import connection
 from confluent_kafka import Producer
 
@@ -29,6 +31,9 @@ SASL_HANDSHAKE = 17
 SASL_AUTHENTICATE = 36
 MECHANISM = b"SCRAM-SHA-256"
 LOGIN_SECONDS_MAX = 20.0
+
+Login = Generator[bytes, bytes, None]
+"""Yields requests, and is sent the bodies of their responses."""
 
 
 def produce(servers: str, topic: str, rate: int, seconds: int) -> None:
@@ -54,35 +59,45 @@ def produce(servers: str, topic: str, rate: int, seconds: int) -> None:
     print(ordered[len(ordered) // 2], ordered[len(ordered) * 99 // 100])
 
 
-async def logins(host: str, port: int, user: str, password: str, rate: int, seconds: int) -> None:
+def logins(host: str, port: int, user: str, password: str, rate: int, seconds: int) -> None:
     """At the times that are due, however long each takes."""
+    poll, running = select.epoll(), dict[int, tuple[socket.socket, Login]]()
+    count, begun, succeeded = rate * seconds, 0, 0
     _begin()
     began = time.monotonic()
-    running = []
-    for number in range(rate * seconds):
-        await asyncio.sleep(max(0.0, began + number / rate - time.monotonic()))
-        running.append(asyncio.create_task(_log_in(host, port, user, password)))
-    results = await asyncio.gather(*running, return_exceptions=True)
-    failures = [result for result in results if result is not None]
-    print((len(results) - len(failures)) / (time.monotonic() - began), len(failures))
+    while (begun < count or running) and time.monotonic() < began + seconds + LOGIN_SECONDS_MAX:
+        while begun < count and began + begun / rate <= time.monotonic():
+            begun += 1
+            peer, login = socket.socket(), _log_in(user, password)
+            peer.connect((host, port))
+            peer.sendall(next(login))
+            running[peer.fileno()] = peer, login
+            poll.register(peer, select.EPOLLIN)
+        for descriptor, _ in poll.poll(1 / rate):
+            peer, login = running[descriptor]
+            try:
+                peer.sendall(login.send(_body(peer)))
+                continue
+            except StopIteration:
+                succeeded += 1
+            except (OSError, AssertionError) as error:
+                print(f"a login failed: {error!r}", file=sys.stderr)
+            del running[descriptor]
+            peer.close()
+    print(succeeded / (time.monotonic() - began), count - succeeded)
 
 
-async def _log_in(host: str, port: int, user: str, password: str) -> None:
-    async with asyncio.timeout(LOGIN_SECONDS_MAX):
-        reader, writer = await asyncio.open_connection(host, port)
-        try:
-            await _call(reader, writer, SASL_HANDSHAKE, struct.pack(">h", len(MECHANISM)) + MECHANISM)
-            first = f"n={user},r={time.monotonic_ns()}"
-            answer = await _authenticate(reader, writer, f"n,,{first}")
-            nonce, salt, iterations = (part[2:] for part in answer.split(",")[:3])
-            key = _client_key(password, salt, int(iterations))
-            final = f"c=biws,r={nonce}"
-            signed = hmac.digest(hashlib.sha256(key).digest(), f"{first},{answer},{final}".encode(), "sha256")
-            proof = bytes(a ^ b for a, b in zip(key, signed, strict=True))
-            answer = await _authenticate(reader, writer, f"{final},p={base64.b64encode(proof).decode()}")
-            assert answer.startswith("v="), answer
-        finally:
-            writer.close()
+def _log_in(user: str, password: str) -> Login:
+    yield _request(SASL_HANDSHAKE, struct.pack(">h", len(MECHANISM)) + MECHANISM)
+    first = f"n={user},r={time.monotonic_ns()}"
+    answer = _token((yield _authenticate(f"n,,{first}")))
+    nonce, salt, iterations = (part[2:] for part in answer.split(",")[:3])
+    key = _client_key(password, salt, int(iterations))
+    final = f"c=biws,r={nonce}"
+    signed = hmac.digest(hashlib.sha256(key).digest(), f"{first},{answer},{final}".encode(), "sha256")
+    proof = (int.from_bytes(key) ^ int.from_bytes(signed)).to_bytes(len(key))
+    answer = _token((yield _authenticate(f"{final},p={base64.b64encode(proof).decode()}")))
+    assert answer.startswith("v="), answer
 
 
 @cache
@@ -91,22 +106,29 @@ def _client_key(password: str, salt: str, iterations: int) -> bytes:
     return hmac.digest(salted, b"Client Key", "sha256")
 
 
-async def _authenticate(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, message: str) -> str:
-    answer = await _call(reader, writer, SASL_AUTHENTICATE, struct.pack(">i", len(message)) + message.encode())
-    (message_size,) = struct.unpack_from(">h", answer, 2)
-    begin = 4 + max(0, message_size)
-    (size,) = struct.unpack_from(">i", answer, begin)
-    return answer[begin + 4 : begin + 4 + size].decode()
+def _authenticate(message: str) -> bytes:
+    return _request(SASL_AUTHENTICATE, struct.pack(">i", len(message)) + message.encode())
 
 
-async def _call(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, api: int, body: bytes) -> bytes:
-    """Version 1 of a request, without a client id. Returns the body of the response, which begins with the error."""
+def _request(api: int, body: bytes) -> bytes:
+    """Version 1 of a request, without a client id."""
     request = struct.pack(">hhih", api, 1, 0, -1) + body
-    writer.write(struct.pack(">i", len(request)) + request)
-    (size,) = struct.unpack(">i", await reader.readexactly(4))
-    answer = (await reader.readexactly(size))[4:]
-    assert answer[:2] == b"\0\0", f"error {answer[:2]!r}"
-    return answer
+    return struct.pack(">i", len(request)) + request
+
+
+def _body(peer: socket.socket) -> bytes:
+    """The body of a response without an error. Over loopback, such a small one arrives in one piece."""
+    frame = peer.recv(4096)
+    assert len(frame) - 4 == int.from_bytes(frame[:4]), f"a response of {len(frame)} bytes is incomplete"
+    assert frame[8:10] == b"\0\0", f"error {frame[8:10]!r}"
+    return frame[8:]
+
+
+def _token(body: bytes) -> str:
+    (message_size,) = struct.unpack_from(">h", body, 2)
+    begin = 4 + max(0, message_size)
+    (size,) = struct.unpack_from(">i", body, begin)
+    return body[begin + 4 : begin + 4 + size].decode()
 
 
 def _begin() -> None:
@@ -122,7 +144,7 @@ def main() -> None:
         produce(servers, topic, int(rate), int(seconds))
     else:
         host, port, user, password, rate, seconds = rest
-        uvloop.run(logins(host, int(port), user, password, int(rate), int(seconds)))
+        logins(host, int(port), user, password, int(rate), int(seconds))
 
 
 if __name__ == "__main__":
