@@ -5,9 +5,14 @@ It knows no log, no clock and no stream. Its owner reports what happened (`appen
 this broker leads, the core keeps the high watermark.
 
 The rules are Kafka's (`Partition.scala`), by the numbers of the design: 4 and 5 high watermark, 6 min.insync.replicas
-(KIP-966), 7 and 8 who may join (KIP-841, KIP-903), 9 one change in flight (KIP-497). One thing differs. A follower here
-does not poll: it arms a position and waits. So one that stands at the log end counts as caught up until the moment of
-the next append, or of the next question (`confirmations.py`), however long ago it was last heard from. Pure.
+(KIP-966), 7 and 8 who may join (KIP-841, KIP-903), 9 one change in flight (KIP-497). Two things differ.
+
+A follower here does not poll: it arms a position and waits. So one that stands at the log end counts as caught up until
+the moment of the next append, or of the next question (`confirmations.py`), however long ago it was last heard from.
+
+And a follower may take several fetches to reach an earlier log end, where Kafka allows one. This leader appends a
+producer's next requests while the first waits for the followers, so a busy producer keeps them several fetches behind.
+Pure.
 """
 
 from __future__ import annotations
@@ -64,8 +69,8 @@ class FollowerProgress:
     last_caught_up_ms: int | None  # None: never in this epoch
     log_end_offset: Offset = UNKNOWN_OFFSET
     broker_epoch: BrokerEpoch | None = None
-    last_fetch_ms: int | None = None
-    last_fetch_leader_log_end_offset: Offset = UNKNOWN_OFFSET
+    target_offset: Offset = UNKNOWN_OFFSET  # the leader's log end at an earlier fetch, which it is trying to reach
+    target_ms: int | None = None  # the time of that fetch; None: there is no target
     refused_until_ms: int = 0
     asked: bool = False  # whether it still follows; until it answers, its position at the log end proves nothing
     silent: bool = False  # not heard from since it left the ISR
@@ -75,7 +80,7 @@ class FollowerProgress:
         it back.
         """
         self.last_caught_up_ms = None
-        self.last_fetch_ms = None
+        self.target_ms = None
         self.silent = True
 
     def stands_at(self, leader_log_end_offset: Offset) -> bool:
@@ -206,16 +211,19 @@ class LeaderState:
         follower = self.followers[broker_id]
         if fetch_offset < follower.log_end_offset:
             follower.last_caught_up_ms = None  # it lost its log: nothing may wait for it, and it must join again
+            follower.target_ms = None
         elif fetch_offset >= self.log_end_offset:
             follower.last_caught_up_ms = now_ms
-        elif fetch_offset >= follower.last_fetch_leader_log_end_offset and follower.last_fetch_ms is not None:
-            # It has everything that was in the log at its previous fetch.
-            follower.last_caught_up_ms = max(follower.last_caught_up_ms or 0, follower.last_fetch_ms)
+            follower.target_ms = None
+        elif follower.target_ms is not None and fetch_offset >= follower.target_offset:
+            # It has everything that was in the log at that time.
+            follower.last_caught_up_ms = max(follower.last_caught_up_ms or 0, follower.target_ms)
+            follower.target_ms = None
+        if follower.target_ms is None:
+            follower.target_ms, follower.target_offset = now_ms, self.log_end_offset
         follower.silent = False
         follower.log_end_offset = fetch_offset
         follower.broker_epoch = broker_epoch
-        follower.last_fetch_ms = now_ms
-        follower.last_fetch_leader_log_end_offset = self.log_end_offset
         expansion = self._maybe_expand(follower, now_ms)
         return (*expansion, *self._high_watermark_effects(now_ms))
 

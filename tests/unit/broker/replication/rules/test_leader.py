@@ -310,6 +310,27 @@ def test_a_follower_that_reached_the_earlier_log_end_is_not_lagging() -> None:
     assert proposed(leader.tick(1)) == []
 
 
+def _follow_at_a_distance(leader: Leader, behind_ms: int) -> list[set[int]]:
+    """The leader appends one record per ms, and the follower fetches every 100 ms. Returns the first proposals."""
+    leader.fetched(2, 100)
+    for passed_ms in range(100, 5 * LAG_MS, 100):
+        leader.appended(100 + passed_ms)
+        leader.fetched(2, 100 + max(0, passed_ms - behind_ms))
+        if proposals := proposed(leader.tick(100)):
+            return proposals
+    return []
+
+
+def test_a_follower_that_stays_a_few_fetches_behind_is_not_lagging() -> None:
+    """A producer with many requests in flight keeps it there for as long as it sends."""
+    assert _follow_at_a_distance(Leader(isr=(1, 2)), behind_ms=300) == []
+    assert _follow_at_a_distance(Leader(isr=(1, 2)), behind_ms=LAG_MS // 2 - 200) == []
+
+
+def test_a_follower_that_stays_further_behind_than_allowed_leaves_though_it_copies() -> None:
+    assert _follow_at_a_distance(Leader(isr=(1, 2)), behind_ms=LAG_MS + 200) == [{1}]
+
+
 def test_a_follower_stuck_behind_leaves_though_it_keeps_asking() -> None:
     leader = Leader(isr=(1, 2), min_isr=1)
     leader.fetched(2, 100)
