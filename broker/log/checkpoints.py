@@ -1,4 +1,4 @@
-"""The small text files beside the logs, in Kafka's formats. Each is replaced atomically.
+"""The small text files beside the logs, in Kafka's formats. Each is replaced atomically, or with one write.
 
 A reader never guesses. If a file is torn in any way, even if only the end of its last line is missing, it raises
 CorruptFileError; the caller then does what loses no data: it recovers from the start, or rebuilds from the batches.
@@ -14,7 +14,14 @@ from itertools import pairwise
 from typing import Final
 from uuid import UUID
 
-from ...cluster.process.file_system import FileSystem, read_file, remove_if_present, write_all, write_file_atomically
+from ...cluster.process.file_system import (
+    FileSystem,
+    overwrite_small_file,
+    read_file,
+    remove_if_present,
+    write_all,
+    write_file_atomically,
+)
 from ...proto.identifiers import BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicPartition
 from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
@@ -32,7 +39,7 @@ _VERSION: Final = "0"
 def write_offsets(file_system: FileSystem, path: str, offsets: Mapping[TopicPartition, Offset]) -> None:
     """Writes one `topic partition offset` per line."""
     lines = [f"{topic} {partition} {offset}" for (topic, partition), offset in sorted(offsets.items())]
-    _write_lines(file_system, path, lines)
+    write_file_atomically(file_system, path, _encode_lines(lines))
 
 
 def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Offset]:
@@ -45,7 +52,19 @@ def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Off
 
 def write_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntry], *, sync: bool = True) -> None:
     """Writes one `epoch start-offset` per line. Without `sync`, only a later sync protects it from a power cut."""
-    _write_lines(file_system, path, [f"{epoch} {start}" for epoch, start in entries], sync=sync)
+    write_file_atomically(file_system, path, _encode_epochs(entries), sync=sync)
+
+
+def overwrite_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntry]) -> bool:
+    """Like `write_epochs` without a sync, and faster. Returns False if only `write_epochs` can do it.
+
+    :raises OSError: the disk failed, and the file may be torn.
+    """
+    return overwrite_small_file(file_system, path, _encode_epochs(entries))
+
+
+def _encode_epochs(entries: Iterable[EpochEntry]) -> bytes:
+    return _encode_lines([f"{epoch} {start}" for epoch, start in entries])
 
 
 def read_epochs(file_system: FileSystem, path: str) -> list[EpochEntry] | None:
@@ -62,9 +81,8 @@ def read_epochs(file_system: FileSystem, path: str) -> list[EpochEntry] | None:
     return entries
 
 
-def _write_lines(file_system: FileSystem, path: str, lines: list[str], *, sync: bool = True) -> None:
-    text = "\n".join([_VERSION, str(len(lines)), *lines]) + "\n"
-    write_file_atomically(file_system, path, text.encode(), sync=sync)
+def _encode_lines(lines: list[str]) -> bytes:
+    return ("\n".join([_VERSION, str(len(lines)), *lines]) + "\n").encode()
 
 
 def _read_lines(file_system: FileSystem, path: str, fields: int) -> list[list[str]]:

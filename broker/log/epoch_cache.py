@@ -24,17 +24,14 @@ class EpochCache:
     """The epochs of a log in order, with the look-ups that replication needs."""
 
     def __init__(self, entries: Iterable[EpochEntry] = ()) -> None:
-        self._epochs: list[int] = []
-        self._starts: list[int] = []
+        self._epochs: list[LeaderEpoch] = []
+        self._starts: list[Offset] = []
         for entry in entries:
             self.assign(entry.epoch, entry.start_offset)
 
     @property
     def entries(self) -> tuple[EpochEntry, ...]:
-        return tuple(
-            EpochEntry(LeaderEpoch(epoch), Offset(start))
-            for epoch, start in zip(self._epochs, self._starts, strict=True)
-        )
+        return tuple(map(EpochEntry, self._epochs, self._starts))
 
     @property
     def latest_epoch(self) -> LeaderEpoch | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 
 from ...proto.identifiers import LeaderEpoch, Offset
-from .checkpoints import LEADER_EPOCH_CHECKPOINT, write_epochs
+from .checkpoints import LEADER_EPOCH_CHECKPOINT, overwrite_epochs, write_epochs
 from .epoch_cache import EpochCache
 from .flusher import Flusher
 from .log_storage import LogStorage
@@ -40,7 +40,9 @@ class LeaderEpochs:
                 # is synced before the recovery point passes batches of this epoch. After a power cut before that,
                 # recovery truncates the log where the batches contradict the checkpoint, and trusts the batches if the
                 # checkpoint is torn. That is wrong only while a truncated tail may still be on disk; then it is synced.
-                self._write(sync=self._flusher.truncation_pending)
+                sync = self._flusher.truncation_pending
+                if sync or not self._overwrite():
+                    self._write(sync=sync)
             except OSError:
                 # The batch must never be on disk before its epoch. Forget the epoch; the next append tries again.
                 self._cache.clear()
@@ -73,6 +75,20 @@ class LeaderEpochs:
             logger.warning("epoch_checkpoint_left_for_later path=%s error=%s", self._path, error)
             self._is_owed = True
             self.latest = None
+
+    def _overwrite(self) -> bool:
+        """The quick way to add an epoch. Returns False if the checkpoint must be replaced instead."""
+        try:
+            if not overwrite_epochs(self._storage.file_system, self._path, self._cache.entries):
+                return False
+        except OSError as error:
+            logger.info("epoch_checkpoint_not_overwritten path=%s error=%s", self._path, error)
+            self._is_owed = True  # it may be torn
+            self.latest = None
+            return False
+        self._flusher.epochs_written(synced=False)
+        self._is_owed = False
+        return True
 
     def _write(self, *, sync: bool) -> None:
         entries = self._cache.entries

@@ -35,4 +35,4 @@ class LogParts(NamedTuple):
     recovery_point: Offset
     gaps: OffsetGaps
     is_cut: bool = False  # recovery removed more than one half-written batch
-    epochs_owed: bool = False  # the disk had no space for their checkpoint
+    epochs_owed: bool = False  # their checkpoint must be written before the next append

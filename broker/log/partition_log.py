@@ -718,8 +718,9 @@ class PartitionLog:
         That of a new log can wait for the next flush: until records are deleted, recovery can read the epoch from the
         batches.
         """
-        known_elsewhere = len(self.epoch_cache.entries) <= 1 and not self.log_start_offset
-        return self._flusher.epochs_unsynced and not known_elsewhere and not self.closed
+        if not self._flusher.epochs_unsynced or self.closed:
+            return False
+        return len(self.epoch_cache.entries) > 1 or self.log_start_offset > 0
 
     def sync_epochs(self) -> None:
         """Returns once the epoch checkpoint is on disk; may be called in a thread.

@@ -123,7 +123,7 @@ class _Loader:
         self._epochs = EpochCache()
         self._epochs_known = False  # the checkpoint could be read, so it has the epoch of every batch
         self._epochs_on_disk: Sequence[EpochEntry] = ()  # its content, without what recovery adds to the cache
-        self._epochs_owed = False  # the disk had no space for the checkpoint
+        self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
         self._end_offset = 0
         self._is_cut = False
         self._mark = TruncationMark(file_system, place.directory)
@@ -157,7 +157,7 @@ class _Loader:
             self._end_offset = start
             self._is_cut = True
         end = Offset(self._end_offset)
-        self._settle_epochs(segments, start, end)
+        self._settle_epochs(segments, start, end, clean=clean)
         rows = SegmentList(segments)
         trusted = end if clean else recovery_point
         aborted = AbortedTransactions(self._file_system, directory, partial(snapshots.aborts_in, rows))
@@ -398,7 +398,7 @@ class _Loader:
             self._epochs_on_disk = self._epochs.entries
             self._epochs_known = True
 
-    def _settle_epochs(self, segments: Sequence[Segment], start: Offset, end: Offset) -> None:
+    def _settle_epochs(self, segments: Sequence[Segment], start: Offset, end: Offset, *, clean: bool) -> None:
         """Makes the epoch cache match the content of the log. If all records were deleted, the last epoch stays, as it
         does while the log is open. It tells a new leader whether this replica ends with the leader's history (rule 12).
         """
@@ -412,10 +412,15 @@ class _Loader:
         self._epochs.truncate_from_start(start)
         if start == end > 0 and self._epochs.latest_epoch is None and last is not None:
             self._epochs.assign(last, end)
-        if self._epochs.entries != self._epochs_on_disk:
+        entries = self._epochs.entries
+        if clean and entries and entries == self._epochs_on_disk[:-1]:
+            # A leader had not appended in its last epoch. The last broker to stop leads everything in that way, and a
+            # sync for each log would take most of its start. Another start would remove that epoch again.
+            self._epochs_owed = True
+        elif entries != self._epochs_on_disk:
             path = f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}"
             try:
-                write_epochs(self._file_system, path, self._epochs.entries)
+                write_epochs(self._file_system, path, entries)
             except OSError as error:
                 if not lacks_room(error):
                     raise

@@ -21,6 +21,7 @@ from ...proto.record_batch import Buffer
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _SET_FILE_LOCK: Final = 37
 """F_OFD_SETLK of Linux, which Python lacks if it was built with an old C library."""
+_SECTOR_BYTES: Final = 512
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -233,6 +234,26 @@ def write_file_atomically(file_system: FileSystem, path: str, data: bytes, *, sy
     finally:
         file_system.close(descriptor)
     file_system.replace(beside, path)
+
+
+def overwrite_small_file(file_system: FileSystem, path: str, data: bytes) -> bool:
+    """Overwrites or creates a file with one write, and does not sync it. Returns False, and does nothing, if the file
+    would shrink or not fit into one sector.
+
+    That is much faster than `write_file_atomically`: when a file is renamed over another, ext4 first sends it to the
+    disk. After a crash the file may have the new content and the old size, so its readers must detect that.
+
+    :raises OSError: the disk failed, and the file may be torn.
+    """
+    status = file_system.status(path)
+    if not (0 if status is None else status.size) <= len(data) <= _SECTOR_BYTES:
+        return False
+    descriptor = file_system.open(path, create=True)
+    try:
+        write_all(file_system, descriptor, data, 0)
+    finally:
+        file_system.close(descriptor)
+    return True
 
 
 def sync_file(file_system: FileSystem, path: str) -> None:

@@ -136,6 +136,7 @@ def test_rule_27_a_follower_keeps_the_batches_before_the_failure(disk: FakeFileS
 
 
 def test_a_failed_epoch_checkpoint_appends_nothing(disk: FakeFileSystem, log: PartitionLog) -> None:
+    disk.fail_next("pwrite", path_end="leader-epoch-checkpoint")  # the quick way, which is tried first
     disk.fail_next("replace", path_end=".tmp")
     with pytest.raises(KafkaStorageError):
         append(log, b"new", epoch=4)
@@ -143,6 +144,7 @@ def test_a_failed_epoch_checkpoint_appends_nothing(disk: FakeFileSystem, log: Pa
     assert log.log_end_offset == 10
     append(log, b"new", epoch=4)
     assert log.epoch_cache.entries == ((0, 0), (4, 10))
+    disk.fail_next("pwrite", path_end="leader-epoch-checkpoint")
     disk.fail_next("pwrite", path_end=".tmp")
     with pytest.raises(KafkaStorageError):
         log.assign_epoch(LeaderEpoch(6), log.log_end_offset)

@@ -450,6 +450,52 @@ def test_an_epoch_without_batches_is_forgotten_with_the_process() -> None:
     assert reopened(disk).epoch_cache.entries == ((2, 0),)
 
 
+def _with_a_last_epoch_without_batches() -> FakeFileSystem:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, epoch=2)
+    log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
+    log.close()
+    return disk
+
+
+def test_a_clean_start_forgets_such_an_epoch_without_waiting_for_the_disk() -> None:
+    disk = _with_a_last_epoch_without_batches()
+    disk.fail_next("sync")
+    for _ in range(2):
+        assert reopened(disk, clean=True, recovery_point=1).epoch_cache.entries == ((2, 0),)
+
+
+@pytest.mark.parametrize("epoch", [2, 4, 6, 10])
+def test_rule_14_the_next_append_removes_that_epoch_from_the_checkpoint(epoch: int) -> None:
+    disk = _with_a_last_epoch_without_batches()
+    log = reopened(disk, clean=True, recovery_point=1)
+    append(log, epoch=epoch)
+    again = reopened(disk, recovery_point=1)
+    assert (again.log_end_offset, again.epoch_cache.entries) == (2, log.epoch_cache.entries)
+
+
+def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector() -> None:
+    disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
+    log = new_log(disk)
+    append(log, epoch=0)
+    for epoch in range(1, 120):
+        before = disk.files[path]
+        append(log, epoch=epoch)
+        assert (disk.files[path] is before) == (len(disk.files[path].data) <= 512)
+    assert disk.files[path] is not before
+    assert reopened(disk).epoch_cache.entries == log.epoch_cache.entries
+
+
+def test_a_checkpoint_that_cannot_be_overwritten_is_replaced() -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, epoch=1)
+    disk.fail_next("pwrite", path_end="leader-epoch-checkpoint")
+    append(log, epoch=2)
+    assert bytes(disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data) == b"0\n2\n1 0\n2 1\n"
+
+
 def test_a_truncation_cut_short_by_a_crash_is_completed() -> None:
     # The epoch checkpoint is older than the log: the end of the log contradicts it, and is truncated.
     disk = FakeFileSystem()

@@ -845,6 +845,7 @@ def test_rule_13_a_new_epoch_is_written_down_also_right_after_nobody_else_could_
         epoch = partition(cluster, 1).leader_epoch
         assert epoch is not None
         for _ in range(3):
+            disk.fail_next("open", 28, path_end="leader-epoch-checkpoint")
             disk.fail_next("open", 28, path_end="leader-epoch-checkpoint.tmp")
         cluster.fence(BrokerId(1))
         await cluster.until(lambda: led(cluster, 1) and (partition(cluster, 1).leader_epoch or 0) > epoch)
@@ -886,6 +887,7 @@ def test_rule_13_with_nobody_else_a_leader_begins_once_its_epoch_is_written_down
         await topic(cluster, replicas=(1, 2), min_insync_replicas="1")
         disk = cluster.brokers[2].disk  # type: ignore[index]
         for _ in range(3):
+            disk.fail_next("open", 28, path_end="leader-epoch-checkpoint")
             disk.fail_next("open", 28, path_end="leader-epoch-checkpoint.tmp")
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: cluster.partition("t", 0).leader == 2)
