@@ -13,8 +13,8 @@ import errno
 import logging
 import os
 import resource
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 from uuid import UUID, uuid4
@@ -45,6 +45,9 @@ logger = logging.getLogger(__name__)
 
 _OPEN_SEGMENTS_MAX: Final = 32_768
 """Applies even if the system sets no limit."""
+_LOGS_AT_ONCE: Final = 50
+"""After loading this many logs, a start decides again whether it needs threads."""
+_BLOCKS_PER_PAGE: Final = 8
 
 OnLogFailure = Callable[[TopicIdPartition, KafkaStorageError], None]
 OnProgress = Callable[[int, int], None]
@@ -321,7 +324,7 @@ class LogManager:
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             told_ms = began_ms
-            for number, log in enumerate(executor.map(load, found), 1):
+            for number, log in enumerate(_loaded(load, found, executor, is_clean=self.was_clean), 1):
                 self._add(log)
                 if self._clock.monotonic_ms() - told_ms >= PROGRESS_MS:
                     told_ms = self._clock.monotonic_ms()
@@ -436,6 +439,28 @@ class LogManager:
             logger.error("shutdown_not_clean folder=%s error=%s", self._folder, error)
             return False
         return all_closed
+
+
+def _loaded(
+    load: Callable[[FoundLog], PartitionLog], found: list[FoundLog], executor: Executor, *, is_clean: bool
+) -> Iterator[PartitionLog]:
+    """Loads the logs, in their order.
+
+    Threads help to wait for a disk. Without that wait they only hand Python's lock to each other at every system call,
+    which takes several times as long. So after a clean stop, they are used only while the files come from a disk.
+    """
+    if not is_clean:
+        yield from executor.map(load, found)
+        return
+    waits_for_disk = False
+    for first in range(0, len(found), _LOGS_AT_ONCE):
+        logs, blocks_before = found[first : first + _LOGS_AT_ONCE], _blocks_read()
+        yield from executor.map(load, logs) if waits_for_disk else map(load, logs)
+        waits_for_disk = _blocks_read() - blocks_before >= _BLOCKS_PER_PAGE * len(logs)
+
+
+def _blocks_read() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_inblock
 
 
 def _open_segments_max() -> int:

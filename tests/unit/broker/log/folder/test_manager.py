@@ -7,6 +7,7 @@ import errno
 import json
 import subprocess
 import sys
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +19,7 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
 from klamm.broker.log.errors import LogDirectoryError
+from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
@@ -101,6 +103,25 @@ def test_a_start_that_takes_long_tells_how_far_it_is(place: Place) -> None:
     opened(place, log_config_of=slowly, on_progress=lambda loaded, count: told.append((loaded, count)))
     assert told and told == sorted(told)
     assert {count for _, count in told} == {4}
+
+
+@pytest.mark.parametrize(("blocks_per_log", "in_threads"), [(0, 0), (8, 70)])
+def test_a_clean_start_uses_threads_only_while_files_come_from_a_disk(
+    place: Place, monkeypatch: pytest.MonkeyPatch, blocks_per_log: int, in_threads: int
+) -> None:
+    manager = opened(place)
+    for partition in range(120):
+        manager.create("t", TOPIC_ID, partition, CONFIG)
+    stop(manager)
+    threads: list[threading.Thread] = []
+
+    def noting(_: str) -> LogConfig:
+        threads.append(threading.current_thread())
+        return CONFIG
+
+    monkeypatch.setattr(manager_module, "_blocks_read", lambda: blocks_per_log * len(threads))
+    assert len(opened(place, log_config_of=noting).logs) == 120
+    assert sum(thread is not threading.current_thread() for thread in threads) == in_threads
 
 
 def test_rule_18_without_a_marker_every_log_is_recovered(place: Place) -> None:
