@@ -139,7 +139,8 @@ SNAPSHOT_ENTRIES_MAX = NodeConfigKey(
     "metadata.snapshot.entries.max",
     parse_int(minimum=10),
     _RAFT.snapshot_entries_max,
-    "The number of commands after which a snapshot replaces the metadata log.",
+    "The number of commands after which a snapshot replaces the metadata log. It comes sooner if the commands have "
+    "changed thousands of partitions.",
 )
 TAIL_RECORDS = NodeConfigKey(
     "metadata.tail.records.max",

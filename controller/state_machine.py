@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..cluster.invariant import invariant
@@ -18,6 +19,9 @@ from .metadata_log import MetadataLog
 
 logger = logging.getLogger(__name__)
 
+SNAPSHOT_RECORDS_MIN: Final = 2_000
+"""Fewer records are applied again within a fraction of a second."""
+
 
 class MetadataStateMachine:
     """The `StateMachine` that `RaftNode` drives."""
@@ -27,6 +31,7 @@ class MetadataStateMachine:
         self.on_change: Callable[[], None] = lambda: None  # called when the image has changed
         self.on_unclean_elections: Callable[[int], None] = lambda _: None  # called with their number
         self._state = ControllerState.empty()
+        self._snapshot_offset = 0  # where the metadata log ended at the last snapshot
 
     @property
     def state(self) -> ControllerState:
@@ -58,16 +63,24 @@ class MetadataStateMachine:
 
     def snapshot(self) -> bytes:
         """The whole state, as bytes."""
+        self._snapshot_offset = self.image.end_offset
         return self._state.snapshot()
+
+    def wants_snapshot(self) -> bool:
+        """One small command, such as the fencing of a broker, may change every partition. So this counts records."""
+        records = self.image.end_offset - self._snapshot_offset
+        return records >= max(SNAPSHOT_RECORDS_MIN, self.image.partition_count)
 
     def reset(self) -> None:
         """Goes back to the state before the first command."""
         self._state = ControllerState.empty()
+        self._snapshot_offset = 0
         self.log.reset(0)
 
     def restore(self, data: bytes) -> None:
         """Replaces the state by that of a snapshot."""
         self._state = ControllerState.restore(data)
+        self._snapshot_offset = self.image.end_offset
         self.log.reset(self._state.image.end_offset)
         logger.info(
             "metadata_restored end_offset=%d topics=%d brokers=%d",

@@ -97,6 +97,10 @@ class StateMachine(Protocol):
     def snapshot(self) -> bytes:
         """The whole state."""
 
+    def wants_snapshot(self) -> bool:
+        """True if the commands since the last snapshot would take much longer to apply again than a snapshot to load.
+        The caller then takes one."""
+
     def reset(self) -> None:
         """Goes back to the state before the first command. The commands are applied again."""
 

@@ -370,8 +370,10 @@ class RaftCore:
         library.doTick(0.0)
         if self._change is not None:
             self._advance_change(self._change)
-        if self._entries_since_snapshot >= self._config.snapshot_entries_max or (
-            self._bytes_since_snapshot >= self._config.snapshot_bytes_max
+        if (
+            self._entries_since_snapshot >= self._config.snapshot_entries_max
+            or self._bytes_since_snapshot >= self._config.snapshot_bytes_max
+            or (self._entries_since_snapshot and self._state_machine.wants_snapshot())
         ):
             self._entries_since_snapshot = self._bytes_since_snapshot = 0
             library.forceLogCompaction()

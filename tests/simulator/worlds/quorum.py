@@ -65,6 +65,9 @@ class LogMachine:
     def reset(self) -> None:
         self.applied = []
 
+    def wants_snapshot(self) -> bool:
+        return False
+
     def restore(self, data: bytes) -> None:
         self.applied = [(index, command) for index, command in json.loads(data)]
 

@@ -19,7 +19,7 @@ from klamm.controller.decisions.result import ControllerResult
 from klamm.controller.decisions.state import ControllerState, apply
 from klamm.controller.metadata_log import MetadataLog
 from klamm.controller.raft.contract import StateError
-from klamm.controller.state_machine import MetadataStateMachine
+from klamm.controller.state_machine import SNAPSHOT_RECORDS_MIN, MetadataStateMachine
 from klamm.proto import command_pb2 as pb
 from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import ErrorCode
@@ -43,6 +43,28 @@ def test_a_command_of_a_newer_version_is_not_decided_by_the_rules_of_this_one() 
     with pytest.raises(StateError, match="upgrade"):
         machine.apply(command.SerializeToString(), 1, 1)
     assert machine.image.end_offset == 0
+
+
+def test_a_snapshot_is_wanted_after_as_many_records_as_it_would_have() -> None:
+    cluster, machine = cluster_of(1, 2, 3), MetadataStateMachine(MetadataLog())
+    machine.restore(cluster.state.snapshot())
+
+    def wanted() -> bool:
+        machine.apply(cluster.last_command.SerializeToString(), 1, 1)
+        assert machine.image == cluster.image
+        return machine.wants_snapshot()
+
+    cluster.create_topic("few", 10, 3)
+    assert not wanted()
+    cluster.create_topic("many", SNAPSHOT_RECORDS_MIN, 3)
+    assert wanted()
+    machine.snapshot()
+    cluster.create_topic("another", 10, 3)
+    assert not wanted()
+    cluster.fence(2)
+    assert wanted()
+    machine.restore(cluster.state.snapshot())
+    assert not machine.wants_snapshot()
 
 
 # --- controllers ---------------------------------------------------------------------------------------------------

@@ -218,6 +218,24 @@ def test_a_wiped_controller_waits_for_the_operator_and_comes_back(tmp_path: Path
     run_quorum(tmp_path, test)
 
 
+def test_a_state_machine_can_ask_for_a_snapshot(tmp_path: Path) -> None:
+    class Asking(LogMachine):
+        def wants_snapshot(self) -> bool:
+            return len(self.applied) == 2
+
+    async def test(quorum: Quorum) -> None:
+        path = tmp_path / "0" / SnapshotStore.FILE_NAME
+        await quorum.start(0, machine=Asking())
+        leader = await quorum.leader()
+        await leader.propose(b"one", timeout_ms=5_000)
+        await leader.propose(b"", timeout_ms=5_000)
+        assert not path.exists()
+        await leader.propose(b"two", timeout_ms=5_000)
+        await quorum.until(path.exists, "no snapshot")
+
+    run_quorum(tmp_path, test, nodes=1)
+
+
 def test_a_snapshot_of_a_newer_version_is_an_error_that_names_the_folder(tmp_path: Path) -> None:
     newer = replace(ControllerState.empty(), decision_version=CURRENT + 1)
 
