@@ -70,7 +70,7 @@ class IsrChanges:
                 continue
             alter.partitions.append(self._entry(leader.key, proposal, broker_epoch))
             asked.append(change)
-            logger.info(
+            logger.debug(  # the leader logs the change itself
                 "isr_change_proposed partition=%s epoch=%d partition_epoch=%d isr=%s",
                 leader,
                 proposal.leader_epoch,
@@ -111,7 +111,8 @@ class IsrChanges:
         leader, proposal = change
         answer = IsrAnswer(ErrorCode.UNKNOWN_SERVER_ERROR) if outcome is None else _answer_of(outcome)
         effects, verdict = leader.state.alter_partition_answered(proposal, answer, self._clock.monotonic_ms())
-        logger.info(
+        logger.log(
+            logging.DEBUG if answer.error is ErrorCode.NONE else logging.INFO,
             "isr_change_answered partition=%s epoch=%d isr=%s error=%s verdict=%s",
             leader,
             proposal.leader_epoch,
