@@ -12,16 +12,15 @@ import sys
 from types import ModuleType
 from typing import Final
 
+from ...cluster.process.hidden_package import hidden_package
+
 _HOOKED: Final = "kio.static.primitive"
 _HIDDEN: Final = "hypothesis"
 
 
 def import_kio(module: str) -> ModuleType:
     """The module of kio with this full name."""
-    if _HOOKED not in sys.modules and _HIDDEN not in sys.modules:
-        sys.modules[_HIDDEN] = None  # type: ignore[assignment]  # how Python spells "cannot be imported"
-        try:
+    if _HOOKED not in sys.modules:
+        with hidden_package(_HIDDEN):
             importlib.import_module(_HOOKED)
-        finally:
-            del sys.modules[_HIDDEN]
     return importlib.import_module(module)

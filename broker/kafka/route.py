@@ -16,6 +16,7 @@ from ...proto.kafka_types import Buffer, UnservedVersionError, WireError
 from . import messages
 from .table import APIS, Api
 
+_METADATA_KEY: Final = 3
 API_VERSIONS_KEY: Final = 18
 PLAIN_REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """The largest request of an API that carries no user data. Once decoded, a request takes many times its size."""
@@ -76,6 +77,12 @@ def find_route(key: int, version: int) -> Route:
         messages.request_reader(api.name, version),
         messages.response_writer(api.name, version),
     )
+
+
+def import_first_routes() -> None:
+    """Imports what the first requests of nearly every client need: ApiVersions in version 3, and Metadata."""
+    find_route(API_VERSIONS_KEY, 3)
+    find_route(_METADATA_KEY, APIS[_METADATA_KEY].max_version)
 
 
 def encoded_response(route: Route, response: Any) -> Parts:

@@ -19,13 +19,10 @@ from random import Random
 from types import FunctionType
 from typing import Any, Final
 
-import pysyncobj.syncobj as library
-from pysyncobj.node import Node
-from pysyncobj.version import VERSION
-
 from ...cluster.clock import Clock
 from ...cluster.invariant import InvariantError, invariant
 from ...cluster.process.file_system import lacks_room
+from ...cluster.process.hidden_package import hidden_package
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage
 from .contract import (
@@ -49,6 +46,12 @@ from .quorum_folder import QuorumFolder, readmit
 from .voters import Voter, VoterChange, VoterSet, places
 
 logger = logging.getLogger(__name__)
+
+# The library would import it for its own transport, which is not used here. That takes 50 ms and 7 MB.
+with hidden_package("cryptography"):
+    import pysyncobj.syncobj as library
+    from pysyncobj.node import Node
+    from pysyncobj.version import VERSION
 
 __all__ = [
     "DataFolderError",

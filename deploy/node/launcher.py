@@ -120,7 +120,7 @@ def main() -> int:
 
 
 def import_program(name: str) -> None:
-    """Imports what a node imports until it serves."""
+    """Imports what a node imports until it has answered its first client."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as node_main.py does before it imports gRPC
     with contextlib.suppress(ImportError):
         importlib.import_module("uvloop")
@@ -128,6 +128,10 @@ def import_program(name: str) -> None:
     importlib.import_module(f"{name}.__main__")
     if name in SERVERS:
         importlib.import_module(SERVERS[name])
+        if name != "klamm.controller":
+            from ...broker.kafka.route import import_first_routes
+
+            import_first_routes()
 
 
 def _become(order: LaunchOrder, stdout: int, stderr: int, news: int) -> None:

@@ -1,0 +1,20 @@
+"""Keeps a library from importing an optional package that is installed, but that a node does not need."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def hidden_package(name: str) -> Iterator[None]:
+    """Within this block, importing the package raises ImportError, unless the process has imported it already."""
+    if name in sys.modules:
+        yield
+        return
+    sys.modules[name] = None  # type: ignore[assignment]  # how Python spells "cannot be imported"
+    try:
+        yield
+    finally:
+        del sys.modules[name]
