@@ -9,9 +9,9 @@ split into parts, because the results of a row are kept until it is measured aga
     PYTHONPATH=tests python -m benchmarks.compare --rows "1p 2p 3p 1c 2c 3c"
     PYTHONPATH=tests python -m benchmarks.compare --pages
 
-Commit everything before the first part, and publish only after the last one: the page names the commit with which each
-row was measured, with "-dirty" if a file had changed. Until then the results are in build/, which `make clean` removes.
-They are saved each time that rows which share a cluster have run on both systems.
+Commit everything before the first part: the page names the commit with which each row was measured, with "-dirty" if a
+file outside docs/ had changed. Until they are published the results are in build/, which `make clean` removes. They are
+saved each time that rows which share a cluster have run on both systems.
 
 `--pages` measures nothing: it writes docs/performance.md, its charts, and docs/performance.json, to which the next part
 adds its results. `--publish` does the same after a run. Both refuse to write a page from which rows would be missing.

@@ -64,10 +64,14 @@ def _java() -> str:
 
 
 def klamm_commit() -> str:
-    """What git calls this build, with "-dirty" if a file has changed since; empty outside a repository."""
+    """What git calls this build, with "-dirty" if a file outside docs/ has changed; empty outside a repository."""
     folder = Path(klamm.__file__).parent
-    command = ["git", "-C", str(folder), "describe", "--always", "--dirty"]
+    git = ["git", "-C", str(folder)]
     try:
-        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+        name, changes = (
+            subprocess.run([*git, *command], capture_output=True, text=True, check=False).stdout.strip()
+            for command in (["describe", "--always"], ["diff", "--name-only", "HEAD", "--", ".", ":!docs"])
+        )
     except OSError:
         return ""
+    return f"{name}-dirty" if changes else name

@@ -15,12 +15,14 @@ is a line on stdout: {"result": ...} or {"error": "..."}. The cluster is closed 
 from __future__ import annotations
 
 import json
+import os
 import sys
 import threading
 import time
 import urllib.request
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from klamm.deploy.local import LocalCluster
@@ -90,12 +92,21 @@ class Klamm:
         return self.local.observer.quorum_is_whole()
 
     def pids(self) -> list[int]:
-        """The process ids of all nodes."""
-        return sorted({node.pid for node in self.local.nodes() if node.pid is not None})
+        """The process ids of all nodes, and of the launcher that has forked them: it shares their memory."""
+        nodes = {node.pid for node in self.local.nodes() if node.pid is not None}
+        return sorted({*nodes, *map(_parent_of, nodes)} - {0, 1, os.getpid()})
 
     def close(self) -> None:
         """Ends all nodes and removes their folders."""
         self.local.close()
+
+
+def _parent_of(pid: int) -> int:
+    """0 if the process has ended."""
+    try:
+        return int(Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[1])
+    except OSError:
+        return 0
 
 
 class Scraper(threading.Thread):

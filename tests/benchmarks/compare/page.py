@@ -80,7 +80,8 @@ def generated(stored: Mapping[str, RowResult], charts: Mapping[str, str]) -> str
     if failed:
         parts.append("\n".join([FAILED, "", *failed]))
     parts.append("\n".join(_how(stored)))
-    parts.append("\n".join(_environments(stored)))
+    parts.append("## Where and when")
+    parts += environments({row.key: stored[row.key] for row in ROWS if row.key in stored})
     return "\n\n".join(parts) + "\n"
 
 
@@ -110,12 +111,12 @@ def _side(spread: Spread | None, side: str, result: RowResult) -> str:
 def _table(stored: Mapping[str, RowResult]) -> Iterator[str]:
     yield "Median (lowest .. highest) of all rounds. The ratio is Klamm's median divided by Apache Kafka's."
     yield ""
-    yield f"| {' | '.join(COLUMNS)} |"
-    yield f"| {' | '.join('---' for _ in COLUMNS)} |"
+    yield f"| {' | '.join(COLUMNS)} | Python |"
+    yield f"| {' | '.join('---' for _ in COLUMNS)} | --- |"
     for row in ROWS:
         if row.key in stored:
             for line in cells(row, stored[row.key]):
-                yield f"| {' | '.join(line)} |"
+                yield f"| {' | '.join(line)} | {stored[row.key].python} |"
 
 
 def _how(stored: Mapping[str, RowResult]) -> Iterator[str]:
@@ -129,15 +130,12 @@ def _how(stored: Mapping[str, RowResult]) -> Iterator[str]:
             yield f"**Row {row.key}, {row.title}** ({rounds} round{'s' if rounds > 1 else ''}). {row.how}"
 
 
-def _environments(stored: Mapping[str, RowResult]) -> Iterator[str]:
-    yield "## Where and when"
+def environments(stored: Mapping[str, RowResult]) -> Iterator[str]:
+    """A paragraph for each machine and build, with the rows that ran there."""
     by_environment: dict[tuple[tuple[str, str], ...], list[str]] = {}
-    for key in (row.key for row in ROWS):
-        if key in stored:
-            what = tuple(stored[key].environment.items())
-            by_environment.setdefault(what, []).append(key)
+    for key, result in stored.items():
+        by_environment.setdefault(tuple(result.environment.items()), []).append(key)
     for what, keys in by_environment.items():
         measured = sorted({stored[key].measured for key in keys})
         when = measured[0] if len(measured) == 1 else f"{measured[0]} to {measured[-1]}"
-        yield ""
         yield f"Rows {', '.join(keys)}, {when}: {'; '.join(f'{name} {value}' for name, value in what)}."

@@ -41,6 +41,11 @@ class RowResult:
         """True if all of the work was done, with both: nothing else is fit for the page."""
         return self.scale == 1 and set(self.systems) == set(SIDES) and not self.missing
 
+    @property
+    def python(self) -> str:
+        """The Python that ran Klamm."""
+        return self.environment.get("Python", "")
+
     def add(self, figure: str, side: str, value: float) -> None:
         """Takes one sample."""
         self.figures.setdefault(figure, {name: [] for name in self.systems}).setdefault(side, []).append(value)

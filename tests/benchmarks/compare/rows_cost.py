@@ -26,8 +26,9 @@ class Memory(NamedTuple):
 def memory(work: Work) -> Iterator[Sample]:
     """Resident memory of all processes of a cluster of three brokers, added up (RSS). Pages that several processes
     share, such as those of libraries, count once for each. The lines "shared pages once" count them once (PSS), which
-    is what the cluster takes from the machine. Idle: 5 s after the first record of a new cluster. After 1 GB: 1,000,000
-    records of 1 KB have been produced and consumed as in row 11, but without a warm-up."""
+    is what the cluster takes from the machine. Klamm's launcher, which has forked the nodes, counts too. Idle: 5 s
+    after the first record of a new cluster. After 1 GB: 1,000,000 records of 1 KB have been produced and consumed as in
+    row 11, but without a warm-up."""
     assert work.memory_at_start is not None
     yield from _held("idle", work.memory_at_start)
     _traffic(work, work.topic(PARTITIONS, 3))

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from benchmarks.compare import loads
 from benchmarks.compare.row import Sample, Work
 from benchmarks.compare.topic_creation import create_first
 from confluent_kafka import Producer
+from contract.kafka_tools import KafkaTools
 
 LATENCY_CLIENT: Final = loads.BENCHMARKS / "compare" / "latency_client.py"
+JAVA_CLIENT: Final = LATENCY_CLIENT.with_name("FailoverClient.java")
 RATE: Final = 1000
 LEADER_KILLS: Final = 2
 CONTROLLER_KILLS: Final = 1
@@ -79,22 +83,52 @@ def leader_failover(work: Work) -> Iterator[Sample]:
     controllers too, so the row picks a leader that is not the active controller. Then the node starts again, and the
     row waits until all replicas are in sync. This happens twice in each round. At the end every acknowledged record
     must be there."""
-    topic, admin, acked = work.topic(3, 3), loads.admin(work.servers), [0, 0, 0]
+    topic = work.topic(3, 3)
     producer = Producer({"bootstrap.servers": work.servers, "acks": "all", **loads.IMPATIENT})
+    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic)):
+        yield Sample("kill to next acked record", seconds)
+
+
+def leader_failover_by_default(work: Work) -> Iterator[Sample]:
+    """As row 8, with producers that have their default settings: first confluent-kafka, then the Java client."""
+    topic = work.topic(3, 3)
+    producer = Producer({"bootstrap.servers": work.servers, "log_level": 0})
+    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic)):
+        yield Sample("confluent-kafka", seconds)
+    del producer
+    topic = work.topic(3, 3)
+    command = ["java", "-cp", KafkaTools().class_path, str(JAVA_CLIENT), work.servers, topic]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True) as java:
+        for seconds in _kill_leaders(work, topic, partial(_record_of_java, java)):
+            yield Sample("Java", seconds)
+
+
+def _record_of_java(java: subprocess.Popen[str], partition: int) -> None:
+    """:raises ClientError: the record is not acked in the time that the producer allows."""
+    assert java.stdout is not None
+    print(partition, file=java.stdin, flush=True)
+    if java.stdout.readline() != "acked\n":
+        raise loads.ClientError("the Java producer has ended without an acknowledgement")
+
+
+def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None]) -> Iterator[float]:
+    """The seconds from each kill until `acked_record` has written to the partition of the killed leader."""
+    admin, acked = loads.admin(work.servers), [0, 0, 0]
     for _ in range(LEADER_KILLS):
         _await_whole(work, topic, 3)
         for number in range(3):
-            loads.acked_record(producer, topic, number)
+            acked_record(number)
             acked[number] += 1
         active = work.cluster.active_controller()
         partition, leader = next((n, who) for n, who in loads.leaders(admin, topic).items() if who != active)
         began = time.monotonic()
         work.cluster.kill(leader)
-        loads.acked_record(producer, topic, partition)
+        acked_record(partition)
         seconds = time.monotonic() - began
         acked[partition] += 1
         work.cluster.start_node(leader)
-        yield Sample("kill to next acked record", seconds)
+        yield seconds
     _await_whole(work, topic, 3)
     found = loads.end_offsets(work.servers, topic, range(3))
     if found != acked:

@@ -8,7 +8,9 @@ in the opposite order. A ratio above 1 means that this build is better. It says 
 on one side of 1: more turns or a larger scale make the spread smaller. `HEAD` as the earlier build shows how large it
 is where nothing has changed. On a busy machine, also look at the processor time of the servers (see rows.py).
 
-Nothing is published. Exit code 1 if a row failed or the earlier build could not be made, 2 if there is no such row.
+With `--publish`, the results go to the goals in docs/performance.md (see goals.py).
+
+Exit code 1 if a row failed or the earlier build could not be made, 2 if the arguments are wrong.
 """
 
 from __future__ import annotations
@@ -21,21 +23,21 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.compare.apache_kafka import ApacheKafka
+from benchmarks.compare.builds import goals
 from benchmarks.compare.builds.build import Build, earlier_build
 from benchmarks.compare.builds.cluster import BuildError
 from benchmarks.compare.builds.ratios import BEFORE, NOW, cells, columns
-from benchmarks.compare.builds.rows import rows_for_builds
+from benchmarks.compare.builds.rows import ROWS, rows_for_builds
 from benchmarks.compare.driver import Driver
 from benchmarks.compare.environment import klamm_commit
 from benchmarks.compare.klamm_cluster import SCRAPED
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, MakeCluster
-from benchmarks.compare.table import BY_KEY, ROWS
 from klamm.client.cli.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[4]
-KEYS: Final = tuple(row.key for row in ROWS if not row.over_tls)
+KEYS: Final = tuple(ROWS)
 DEFAULT_KEYS: Final = "1 2 3 5"
 ROUNDS: Final = 5
 
@@ -46,6 +48,10 @@ def main() -> int:
     keys = arguments.rows.split() or DEFAULT_KEYS.split()
     if unknown := [key for key in keys if key not in KEYS]:
         print(f"no such row: {' '.join(unknown)}; there are {' '.join(KEYS)}", file=sys.stderr)
+        return 2
+    is_plain = arguments.scale == 1 and not arguments.settings and not arguments.scraped
+    if arguments.publish and not (is_plain and arguments.before.startswith(goals.BASELINE)):
+        print(f"only a run against {goals.BASELINE} with default settings and scale can be published", file=sys.stderr)
         return 2
     began = time.monotonic()
     try:
@@ -65,7 +71,7 @@ def main() -> int:
     rounds = _run(rows, arguments.rounds, arguments.turns, arguments.scale, systems)
     lines = [
         line
-        for row in sorted(rows, key=lambda row: list(BY_KEY).index(row.key))
+        for row in sorted(rows, key=lambda row: KEYS.index(row.key))
         for line in cells(row, [each[row.key] for each in rounds], with_kafka=arguments.kafka)
     ]
     title = f"Ratio above 1: this build is better. Rounds: {arguments.rounds}; {time.monotonic() - began:.0f} s"
@@ -76,6 +82,9 @@ def main() -> int:
     failures = [f"row {key} failed: {error}" for key, result in results for error in result.errors]
     for failure in failures:
         print(failure)
+    if arguments.publish:
+        measured = {row.key: goals.joined([each[row.key] for each in rounds]) for row in rows}
+        goals.publish(REPOSITORY / "docs", measured, compiled=arguments.compiled)
     return 1 if failures else 0
 
 
@@ -121,6 +130,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--compiled", action="store_true", help="run this build as `make compiled` has compiled it")
     parser.add_argument(SCRAPED, action="store_true", help="read the metrics of this build each second")
     parser.add_argument("--kafka", action="store_true", help="run Apache Kafka as well")
+    parser.add_argument("--publish", action="store_true", help="write the results to docs/performance.md")
     return parser.parse_args()
 
 

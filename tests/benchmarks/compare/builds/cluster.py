@@ -80,7 +80,7 @@ class BuildCluster:
         return bool(self._ask("quorum_is_whole"))
 
     def pids(self) -> list[int]:
-        """The nodes' process ids; the process between them and this one does not count."""
+        """The ids of the cluster's processes; the one between them and this one does not count."""
         return [int(pid) for pid in self._ask("pids")]
 
     def close(self) -> None:
