@@ -36,3 +36,4 @@ class LogParts(NamedTuple):
     gaps: OffsetGaps
     is_cut: bool = False  # recovery removed more than one half-written batch
     epochs_owed: bool = False  # their checkpoint must be written before the next append
+    epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync

@@ -98,6 +98,8 @@ class PartitionLog:
         self._flusher = Flusher(
             storage, parts.segments, parts.aborted, parts.recovery_point, lambda: self.log_end_offset
         )
+        if parts.epochs_unsynced:
+            self._flusher.epochs_written(synced=False)
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self._flusher, is_owed=parts.epochs_owed)
         self._flush_at = self._next_flush_offset()
         # Steps that failed with the disk and must be repeated, though the log in memory looks as if they were done.

@@ -180,6 +180,7 @@ class _Loader:
             self._gaps,
             self._is_cut,
             self._epochs_owed,
+            epochs_unsynced=not clean and bool(self._epochs_on_disk),
         )
 
     @property

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 from random import Random
 
@@ -485,6 +486,23 @@ def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector()
         assert (disk.files[path] is before) == (len(disk.files[path].data) <= 512)
     assert disk.files[path] is not before
     assert reopened(disk).epoch_cache.entries == log.epoch_cache.entries
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_rule_18_a_flush_vouches_for_an_epoch_that_a_killed_process_has_not_synced(closes: bool) -> None:
+    disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
+    log = new_log(disk)
+    append(log, epoch=1)
+    log._flusher.flush_now(log.log_end_offset)
+    append(log, epoch=2)
+    disk.crash()
+    log = reopened(disk, recovery_point=1)
+    append(log, epoch=2)
+    if closes:
+        log.close()
+    else:
+        asyncio.run(log.flush())
+    assert disk.files[path].durable == b"0\n2\n1 0\n2 1\n"
 
 
 def test_a_checkpoint_that_cannot_be_overwritten_is_replaced() -> None:
