@@ -10,7 +10,7 @@ The rules are Kafka's (`Partition.scala`), by the numbers of the design: 4 and 5
 A follower here does not poll: it arms a position and waits. So one that stands at the log end counts as caught up until
 the moment of the next append, or of the next question (`confirmations.py`), however long ago it was last heard from.
 
-And a follower may take several fetches to reach an earlier log end, where Kafka allows one. This leader appends a
+And a member of the ISR may take several fetches to reach an earlier log end; Kafka allows one. This leader appends a
 producer's next requests while the first waits for the followers, so a busy producer keeps them several fetches behind.
 Pure.
 """
@@ -219,7 +219,8 @@ class LeaderState:
             # It has everything that was in the log at that time.
             follower.last_caught_up_ms = max(follower.last_caught_up_ms or 0, follower.target_ms)
             follower.target_ms = None
-        if follower.target_ms is None:
+        # Outside the ISR it must reach the target with one fetch, because the high watermark then waits for it.
+        if follower.target_ms is None or broker_id not in self.isr.maximal:
             follower.target_ms, follower.target_offset = now_ms, self.log_end_offset
         follower.silent = False
         follower.log_end_offset = fetch_offset

@@ -331,6 +331,16 @@ def test_a_follower_that_stays_further_behind_than_allowed_leaves_though_it_copi
     assert _follow_at_a_distance(Leader(isr=(1, 2)), behind_ms=LAG_MS + 200) == [{1}]
 
 
+def test_the_high_watermark_does_not_wait_for_a_replica_outside_the_isr_that_stays_seconds_behind() -> None:
+    leader = Leader(isr=(1, 2), end=10_000, committed=10_000)
+    for passed_ms in range(100, 3 * LAG_MS, 100):
+        leader.now += 100
+        leader.appended(10_000 + passed_ms)
+        leader.fetched(3, 7_000 + passed_ms)
+        leader.fetched(2, 10_000 + passed_ms)
+        assert leader.state.high_watermark == 10_000 + passed_ms
+
+
 def test_a_follower_stuck_behind_leaves_though_it_keeps_asking() -> None:
     leader = Leader(isr=(1, 2), min_isr=1)
     leader.fetched(2, 100)
