@@ -16,6 +16,7 @@ from ...proto.errors import KafkaError
 from ..listeners import KafkaConfig, ListenerConfig
 from ..security.sasl.credentials import Credentials
 from ..security.sasl.mechanisms import Mechanisms
+from .backlog import PlainAcceptor
 from .connection import Connection
 from .connection_limits import ConnectionLimits
 from .context import BrokerContext
@@ -45,7 +46,6 @@ class KafkaListener:
         self.broker: BrokerContext
         self._config = config
         self._read_buffer = memoryview(bytearray(SHARED_BUFFER_BYTES))
-        self._loop = asyncio.get_running_loop()
         self._tls = {each.name: _tls_context(each) for each in config.listeners}
         self._sockets: dict[str, list[socket.socket]] = {}
         self._servers: list[_Server] = []
@@ -80,7 +80,9 @@ class KafkaListener:
         new_connection = self._connections(config, broker)
         context = self._tls[config.name]
         if context is None:
-            return await self._loop.create_server(new_connection, sock=bound, backlog=_BACKLOG)
+            acceptor = PlainAcceptor(bound, new_connection)
+            await acceptor.start(_BACKLOG)
+            return acceptor
         return TlsAcceptor(bound, context, new_connection, self.limits, self.handshakes)
 
     def _connections(self, config: ListenerConfig, broker: BrokerContext) -> Callable[[], Connection]:

@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+from .backlog import Backlog
 from .connection_limits import ConnectionLimits
 from .strangers import Strangers
 
@@ -20,6 +21,8 @@ logger = logging.getLogger(__name__)
 
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 _GOODBYE_SECONDS_MAX: Final = 1.0
+_PER_SECOND: Final = 200
+"""How many connections a busy broker accepts. A handshake takes about 1 ms."""
 _PAUSE_SECONDS: Final = 0.1
 """After a failed accept, such as without free file descriptors."""
 
@@ -63,6 +66,7 @@ class TlsAcceptor:
             task.cancel()
 
     async def _accept(self) -> None:
+        backlog = Backlog(self._socket, _PER_SECOND)
         while True:
             try:
                 accepted, address = await self._loop.sock_accept(self._socket)
@@ -70,15 +74,17 @@ class TlsAcceptor:
                 logger.warning("kafka_accept_failed error=%s", error)
                 await asyncio.sleep(_PAUSE_SECONDS)
                 continue
-            task = self._loop.create_task(self._shake_hands(accepted, address[0]))
-            self._handshakes.add(task)
-            task.add_done_callback(self._handshakes.discard)
+            for each, host in ((accepted, address[0]), *backlog.take()):
+                task = self._loop.create_task(self._shake_hands(each, host, len(self._handshakes) + 1))
+                self._handshakes.add(task)
+                task.add_done_callback(self._handshakes.discard)
 
-    async def _shake_hands(self, accepted: socket.socket, host: str) -> None:
+    async def _shake_hands(self, accepted: socket.socket, host: str, handshakes: int) -> None:
+        """`handshakes` are under way, with this one."""
         task = asyncio.current_task()
         assert task is not None
         stranger = _Handshake(task)
-        refusal = self._strangers.arrived(stranger, host) or self._limits.refusal(host, len(self._handshakes))
+        refusal = self._strangers.arrived(stranger, host) or self._limits.refusal(host, handshakes)
         try:
             if refusal:
                 accepted.close()

@@ -50,6 +50,10 @@ class ListeningSocket:
             self._network.listen(self._process, self._port, self._accept)
             self._listens = True
 
+    def accept(self) -> NoReturn:
+        """No connection ever waits: the server gets each at once."""
+        raise BlockingIOError
+
     def _accept(self, end: End) -> None:
         if self.on_accept is None:
             end.close(RESET)

@@ -7,7 +7,7 @@ import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -68,6 +68,29 @@ def run(test: Test, security: ListenerSecurity, **config: Any) -> None:
 
 def tls_of(authority: CertificateAuthority, client_auth: ssl.VerifyMode = ssl.CERT_NONE) -> TlsConfig:
     return TlsConfig(TlsFiles((key_store(authority),), (authority.certificate.decode(),)), client_auth)
+
+
+@pytest.mark.parametrize("over_tls", [False, True])
+def test_a_busy_broker_accepts_many_connections_in_one_turn(authority: CertificateAuthority, over_tls: bool) -> None:
+    """With one in each turn of the event loop, 400 clients waited 20 seconds beside eight producers."""
+
+    def work_for_others(seconds: float) -> None:
+        ends = time.monotonic() + seconds
+        while time.monotonic() < ends:
+            pass
+
+    async def test(served: Serving) -> None:
+        with ExitStack() as stack:
+            for _ in range(40):
+                stack.enter_context(socket.create_connection((HOST, served.port)))
+            accepted, turns = served.listener.handshakes if over_tls else served.listener.limits.connections, 0
+            while len(accepted) < 40:
+                work_for_others(0.03)
+                await asyncio.sleep(0)
+                turns += 1
+                assert turns < 30
+
+    run(test, ListenerSecurity(tls=tls_of(authority) if over_tls else None))
 
 
 @pytest.mark.parametrize(
