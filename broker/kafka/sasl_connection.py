@@ -24,6 +24,11 @@ from .listener_context import ListenerContext
 from .route import API_VERSIONS_KEY, Deferred, Parts, Route, find_route
 from .table import APIS
 
+REQUESTS_BEFORE_LOGIN_MAX: Final = 12
+"""A login takes five at most. Without a limit, strangers could keep a broker busy with requests that it refuses."""
+
+_READ_BYTES_MAX: Final = 4096
+"""For one read from a stranger. Cutting it into requests does not wait for a turn."""
 _LENGTH: Final = struct.Struct(">i")
 _NO_ERROR: Final = bytes(2)
 """How the response to ApiVersions begins, unless the request was malformed."""
@@ -44,7 +49,7 @@ _BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_answer=False, han
 class SaslConnection(Connection):
     """Made by the listener for each connection that it accepts."""
 
-    __slots__ = ("_exchange", "_is_open", "_login", "_refusal", "_sasl")
+    __slots__ = ("_exchange", "_is_open", "_login", "_refusal", "_requests_left", "_sasl")
 
     def __init__(self, listener: ListenerContext, frames: FrameReader, connection_id: int) -> None:
         super().__init__(listener, frames, connection_id)
@@ -55,6 +60,7 @@ class SaslConnection(Connection):
         self._login = LoginState(sasl.config.mechanisms, sasl.config.lifetimes_ms)
         self._exchange: Exchange | None = None
         self._is_open = False  # logged in without an end: requests need no look at the login
+        self._requests_left = REQUESTS_BEFORE_LOGIN_MAX
         self._refusal: str | None = None  # why the login has failed; the answer waits
 
     # --- what the event loop calls ---------------------------------------------------------------------------
@@ -72,11 +78,26 @@ class SaslConnection(Connection):
         super().connection_lost(exc)
         self._sasl.strangers.left(self)
 
+    def get_buffer(self, sizehint: int) -> memoryview:
+        buffer = self._frames.buffer()
+        return buffer if self._login.is_renewal else buffer[:_READ_BYTES_MAX]
+
     def buffer_updated(self, nbytes: int) -> None:
-        if not (self._is_open or self._resting or self._login.is_renewal):
+        if self._is_open or self._resting or self._login.is_renewal:
+            super().buffer_updated(nbytes)
+            return
+        self._resting = True  # so that whole requests are only queued
+        super().buffer_updated(nbytes)
+        self._resting = False
+        if self._queue:
+            self._rest()
+
+    def _rest(self) -> None:
+        if self._login.is_renewal:
+            super()._rest()
+        else:
             self._resting = True
             self._sasl.strangers.wait_for_turn(self._go_on, has_begun=self._exchange is not None)
-        super().buffer_updated(nbytes)
 
     def _certificate(self) -> None:
         """TLS has checked it, but only the login says who the client is. So it needs no name, as in Kafka."""
@@ -102,6 +123,11 @@ class SaslConnection(Connection):
         if self._is_open or (len(frame) < HEADER.size and not self._login.expects_bare_token):
             super()._serve(frame)  # which raises an error for a request without a header
             return
+        if not self._login.is_renewal:
+            self._requests_left -= 1
+            if self._requests_left < 0:
+                self.close(f"more than {REQUESTS_BEFORE_LOGIN_MAX} requests before the login")
+                return
         if self._login.expects_bare_token:
             work = asyncio.ensure_future(self._take_bare_token(bytes(frame)))
             self._take(0, _BARE_TOKEN, Deferred(work, self._send_bare_token), len(frame), perf_counter())

@@ -21,8 +21,8 @@ SECONDS_MAX: Final = 10.0
 _SWEEP_SECONDS: Final = 1.0
 TOGETHER_MIN: Final = 2
 """Strangers that are served before the event loop looks for requests of other clients. Each takes about 0.1 ms."""
-MORE_PER_SECOND: Final = 2_000
-"""More are served if the last turn of the event loop was long. So they get a fifth of the time of a busy broker."""
+_SHARE: Final = 0.25
+"""More are served for this share of the time that other clients have had. So they get a fifth of a busy broker."""
 
 
 class Stranger(Protocol):
@@ -51,7 +51,8 @@ class Strangers:
         self._per_ip: Counter[str] = Counter()
         self._held_bytes = 0
         self._waiting: deque[Callable[[], None]] = deque()
-        self._turn_began = 0.0
+        self._waiting_first: deque[Callable[[], None]] = deque()
+        self._others_since: float | None = None  # since when others have had the event loop; None: no turn is due
         self._sweep: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -86,21 +87,24 @@ class Strangers:
         :param has_begun: the client is in the middle of its login. It goes first: if there are more logins than the
             broker can serve, some must succeed, instead of all running out of time.
         """
-        if not self._waiting:
-            self._turn_began = self._loop.time()
-            self._loop.call_soon(self._begin_turn)
-        if has_begun:
-            self._waiting.appendleft(serve)
-        else:
-            self._waiting.append(serve)
+        (self._waiting_first if has_begun else self._waiting).append(serve)
+        if self._others_since is None:
+            self._others_since = self._loop.time()
+            self._loop.call_soon(self._take_turn)
 
-    def _begin_turn(self) -> None:
-        before, self._turn_began = self._turn_began, self._loop.time()
-        count = TOGETHER_MIN + int((self._turn_began - before) * MORE_PER_SECOND)
-        for _ in range(min(count, len(self._waiting))):
-            self._loop.call_soon(self._waiting.popleft())
-        if self._waiting:
-            self._loop.call_soon(self._begin_turn)
+    def _take_turn(self) -> None:
+        assert self._others_since is not None
+        now = self._loop.time
+        ends, served = now() + (now() - self._others_since) * _SHARE, 0
+        try:
+            while (waiting := self._waiting_first or self._waiting) and (served < TOGETHER_MIN or now() < ends):
+                served += 1
+                waiting.popleft()()
+        finally:
+            self._others_since = None
+            if self._waiting_first or self._waiting:
+                self._others_since = now()
+                self._loop.call_soon(self._take_turn)
 
     def held(self, stranger: Stranger, size: int) -> None:
         """Records how much memory the requests of one connection take now."""

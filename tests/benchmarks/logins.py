@@ -46,11 +46,15 @@ def logins() -> list[Measurement]:
             rates.append(rate)
     times = tuple(more / less for more, less in zip(beside, alone, strict=True))
     return [
-        Measurement("SCRAM logins", "/s", f"{LOGINS_PER_SECOND:,}/s", tuple(rates), None),
+        Measurement("SCRAM logins", "/s", f"{LOGINS_PER_SECOND:,}/s, within 2 %", tuple(rates), _keeps_pace),
         Measurement("99th percentile of a producer, alone", "ms", "", tuple(alone), None),
         Measurement("99th percentile beside the logins", "ms", "", tuple(beside), None),
         Measurement("the second by the first", "times", "at most 2", times, lambda found: found.median <= TIMES_MAX),
     ]
+
+
+def _keeps_pace(rates: Measurement) -> bool:
+    return rates.median >= 0.98 * LOGINS_PER_SECOND
 
 
 def _run(*arguments: tuple[object, ...]) -> list[list[float]]:

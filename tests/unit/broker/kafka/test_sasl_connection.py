@@ -21,7 +21,7 @@ from harness.kafka_listener import HOST, Serving, handlers, run_as_a_broker_does
 from harness.kafka_messages import hostile
 from harness.metadata_cluster import MetadataCluster
 from kafka.net.sasl.scram import ScramClient
-from klamm.broker.kafka import strangers
+from klamm.broker.kafka import sasl_connection, strangers
 from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
@@ -331,7 +331,7 @@ def test_when_memory_for_strangers_is_short_those_go_who_hold_the_most(monkeypat
 @pytest.fixture
 def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turns of the event loop count as short, however slow the machine is."""
-    monkeypatch.setattr(strangers, "MORE_PER_SECOND", 0)
+    monkeypatch.setattr(strangers, "_SHARE", 0)
 
 
 @pytest.mark.usefixtures("short_turns")
@@ -359,36 +359,89 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
     run(test)
 
 
-@pytest.mark.usefixtures("short_turns")
-def test_strangers_take_turns_and_whoever_has_begun_a_login_goes_first() -> None:
-    async def test(served: Serving) -> None:
-        most, order = strangers.TOGETHER_MIN, []
-        for number in range(3 * most):
-            served.listener.strangers.wait_for_turn(partial(order.append, number), has_begun=number == most + 1)
-        while len(order) < 3 * most:
-            before = len(order)
+def test_strangers_take_turns_and_those_who_have_begun_a_login_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test() -> None:
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: 0.0)
+        waiting, order = strangers.Strangers(per_ip_max=1), list[int]()
+        for number in range(6):
+            waiting.wait_for_turn(partial(order.append, number), has_begun=number in (3, 5))
+        for expected in ([3, 5], [3, 5, 0, 1], [3, 5, 0, 1, 2, 4]):
             await asyncio.sleep(0)
-            assert len(order) <= before + most
-        assert order == sorted(order, key=lambda number: (number != most + 1, number))
+            assert order == expected
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("seconds_each", [0.0001, 0.002])
+def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch, seconds_each: float) -> None:
+    """With only a few of them in each turn, 400 clients could not log in within their time beside 100 producers."""
+
+    async def test() -> None:
+        served, now = list[None](), [0.0]
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now[0])
+        waiting = strangers.Strangers(per_ip_max=1)
+
+        def serve() -> None:
+            now[0] += seconds_each
+            served.append(None)
+
+        for _ in range(4 * 400):  # a login has four requests
+            waiting.wait_for_turn(serve, has_begun=False)
+        while len(served) < 4 * 400:
+            now[0] += 0.05  # what the producers take in each turn
+            await asyncio.sleep(0)
+        assert len(served) * seconds_each / now[0] == pytest.approx(0.2, abs=0.03)
+
+    asyncio.run(test())
+
+
+def test_a_stranger_has_only_a_few_requests() -> None:
+    async def test(served: Serving) -> None:
+        async with served.client() as client:
+            for _ in range(sasl_connection.REQUESTS_BEFORE_LOGIN_MAX):
+                client.send_frame(struct.pack(">hhih", 18, 99, 7, -1))
+                await client.receive_frame()
+            client.send_frame(struct.pack(">hhih", 18, 99, 7, -1))
+            assert await client.reader.read(1) == b""
 
     run(test)
 
 
-def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With only a few of them in each turn, 400 clients could not log in within their time beside 100 producers."""
+def test_little_is_read_from_a_stranger_at_once() -> None:
+    """Cutting what was read into requests does not wait for a turn."""
 
-    async def test() -> None:
-        loop, served, now = asyncio.get_running_loop(), list[int](), [0.0]
-        monkeypatch.setattr(loop, "time", lambda: now[0])
-        waiting = strangers.Strangers(per_ip_max=1)
-        for number in range(4 * 400):  # a login has four requests
-            waiting.wait_for_turn(partial(served.append, number), has_begun=False)
-        while len(served) < 4 * 400:
-            now[0] += 0.05  # what the producers take in each turn
-            await asyncio.sleep(0)
-        assert now[0] < strangers.SECONDS_MAX / 5
+    async def test(served: Serving) -> None:
+        async with served.client() as client:
+            await soon(lambda: served.listener.limits.connections)
+            (connection,) = served.listener.limits.connections
+            assert isinstance(connection, sasl_connection.SaslConnection)
+            assert len(connection.get_buffer(-1)) <= 4096
+            await log_in(client)
+            assert len(connection.get_buffer(-1)) > 4096
 
-    asyncio.run(test())
+    run(test)
+
+
+def test_a_stranger_waits_for_a_turn_only_with_a_whole_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(served: Serving) -> None:
+        waiting, turns = served.listener.strangers, list[bool]()
+        wait_for_turn = waiting.wait_for_turn
+
+        def noting(serve: Callable[[], None], *, has_begun: bool) -> None:
+            turns.append(has_begun)
+            wait_for_turn(serve, has_begun=has_begun)
+
+        monkeypatch.setattr(waiting, "wait_for_turn", noting)
+        frame = struct.pack(">ihhih", 10, 18, 0, 7, -1)
+        async with served.client() as client:
+            client.send_bytes(frame[:-1])
+            await soon(lambda: waiting._held_bytes)
+            assert turns == []
+            client.send_bytes(frame[-1:])
+            await client.receive_frame()
+            assert turns == [False]
+
+    run(test)
 
 
 # --- what a login is worth ---------------------------------------------------------------------------------------
