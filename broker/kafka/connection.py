@@ -303,7 +303,11 @@ class Connection(asyncio.BufferedProtocol):
         self._closing = True
         self._drop_queue()
         self._outbox.flush()
-        self._transport.close()
+        self._close_transport()
+
+    def _close_transport(self) -> None:
+        if not self._transport.is_closing():  # asyncio cannot abort a TLS transport that was closed twice
+            self._transport.close()
 
     def log_end(self, reason: str) -> None:
         """Tells operators why a connection ends."""
@@ -327,7 +331,7 @@ class Connection(asyncio.BufferedProtocol):
         self.pause_reading()
         if not self._running:
             self._closing = True
-            self._transport.close()
+            self._close_transport()
         return not self._running
 
     # --- requests --------------------------------------------------------------------------------------------

@@ -76,6 +76,7 @@ class ConnectionLimits:
         self._favoured_at = 0.0
         self._sweep: asyncio.TimerHandle | None = None
         self._relief: asyncio.Handle | None = None
+        self._is_stopped = False
 
     def start(self, unsent_answers: UnsentAnswers) -> None:
         """Begins to close idle connections. `unsent_answers` is shared with the handlers."""
@@ -83,7 +84,8 @@ class ConnectionLimits:
         self._schedule_sweep()
 
     def stop(self) -> None:
-        """Stops closing idle connections."""
+        """Stops closing idle connections, and refuses those that are still on their way."""
+        self._is_stopped = True
         if self._sweep is not None:
             self._sweep.cancel()
 
@@ -103,6 +105,8 @@ class ConnectionLimits:
 
     def refusal(self, host: str, more: int = 0) -> str | None:
         """The reason to close a connection from this host. `more` are on their way, and `opened` does not know them."""
+        if self._is_stopped:
+            return "the broker is shutting down"
         if len(self.connections) + more > self._config.connections_max:
             return f"max.connections is {self._config.connections_max}"
         if self._per_ip[host] > self._config.connections_per_ip_max:

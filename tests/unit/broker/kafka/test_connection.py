@@ -631,6 +631,17 @@ def test_a_stop_waits_no_longer_than_it_may() -> None:
         run(test)
 
 
+def test_a_connection_that_arrives_during_a_stop_is_closed() -> None:
+    """It was accepted before the stop began. The stop would wait for it without end."""
+
+    async def test(served: Serving) -> None:
+        served.listener.limits.stop()
+        async with served.client() as client:
+            assert await client.is_closed()
+
+    run(test)
+
+
 def test_rule_20_nobody_is_accepted_before_it_serves() -> None:
     """The port is bound, because the registration names it, but it refuses connections."""
 
