@@ -10,6 +10,7 @@ with transactions that one has written are taken over by the other.
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import struct
 import subprocess
@@ -43,8 +44,8 @@ from klamm.proto.identifiers import TopicPartition as KlammPartition
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
 
-REWRITTEN = ("-checkpoint", "busy-0", "__cluster_metadata-0")
-"""What Kafka itself changes all the time."""
+REWRITTEN = re.compile(r".*-checkpoint(\.tmp)?|(?!idle-).*-\d+(\.\w+-delete)?")
+"""What Kafka itself changes: checkpoints, and all logs but one. It compacts or deletes the topics of other tests."""
 TOPIC = "transactions"
 SEGMENT_BYTES = 1 << 20
 ENTRY = struct.Struct(">hqqqq")
@@ -82,8 +83,7 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
             producer.poll(0.001)
 
     def state() -> dict[str, tuple[int, int, bytes]]:
-        found = folder_state(folder)
-        return {name: of for name, of in found.items() if not name.split("/")[0].endswith(REWRITTEN) and name != "."}
+        return {name: of for name, of in folder_state(folder, REWRITTEN.fullmatch).items() if name != "."}
 
     before, refused = state(), threading.Event()
     assert any(name.startswith("idle-0/") for name in before)
@@ -103,7 +103,9 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
         assert started[name].returncode in (1, 2)
     assert producer.flush(30) == 0
     assert errors and not any(errors)
-    assert state() == before
+    after = state()
+    # Only names are compared, because pytest needs gigabytes to show the difference of Kafka's indexes.
+    assert [name for name in before | after if before.get(name) != after.get(name)] == []
 
     settings = {"bootstrap.servers": kafka.servers, "group.id": "g", "auto.offset.reset": "earliest"}
     with closing(Consumer(settings)) as consumer:
