@@ -106,8 +106,8 @@ class Target:
         assert kafka is not None
         self.listener, self.context = kafka, self.server._kafka_context
         self.listener.limits.log = _Log(self)  # type: ignore[misc,assignment]
-        (tcp_server,) = self.listener._servers
-        self._new_connection: Callable[[], SaslConnection] = tcp_server._factory  # type: ignore[attr-defined]
+        (acceptor,) = self.listener._servers
+        self._new_connection: Callable[[], SaslConnection] = acceptor._new_connection  # type: ignore[attr-defined]
         for command in _first_commands():
             response = await self.context.admin.submit(command, 10_000)
             assert not response.error_code, response
