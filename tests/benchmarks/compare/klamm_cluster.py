@@ -88,8 +88,11 @@ class Klamm:
         return int(name.rpartition("-")[2])
 
     def quorum_is_whole(self) -> bool:
-        """True if all controllers have reached the end of the metadata log."""
-        return self.local.observer.quorum_is_whole()
+        """True if all controllers have reached the end of the metadata log. Early builds cannot say that themselves."""
+        quorum = self.local.observer.quorum()
+        if quorum is None or len(quorum.nodes) < len(self.local.layout.controllers):
+            return False
+        return all(node.reachable and 0 <= node.lag <= 1 for node in quorum.nodes)
 
     def pids(self) -> list[int]:
         """The process ids of all nodes, and of the launcher that has forked them: it shares their memory."""

@@ -19,6 +19,8 @@ from benchmarks.compare.builds.cluster import BuildCluster, BuildError
 
 MADE_WITH: Final = "made-with"
 """Written last: without this file the environment is not complete."""
+PATIENT_LEADERS: Final = "replica.lag.time.max.ms=60000"
+"""For earlier builds. They took healthy followers out of the ISR after ten seconds of full load, which fails a row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +61,7 @@ def earlier_build(side: str, commit: str, repository: Path) -> Build:
         _run(sys.executable, "-m", "venv", folder / "environment")
         _install(python, source, dependencies)
         made_with.write_text(wanted, encoding="utf-8")
-    return Build(side, name, python)
+    return Build(side, name, python, (PATIENT_LEADERS,))
 
 
 def _install(python: Path, source: Path, dependencies: list[str]) -> None:
