@@ -144,13 +144,14 @@ def _encoded_topics(request: Any, context: RequestContext, image: MetadataImage)
 def _without_topics(request: Any, context: RequestContext, image: MetadataImage) -> Any:
     schema = context.schema
     alive = _brokers_to_ask(context, image)
+    listed = dict(sorted({**_just_crashed(context, image), **alive}.items())) if request.topics else alive
     asked = get(request, "include_cluster_authorized_operations", False)
     return make(
         schema.MetadataResponse,
         throttle_time=NO_THROTTLE,
         brokers=tuple(
             make(schema.MetadataResponseBroker, node_id=broker_id, **broker_fields(image, broker_id, endpoint))
-            for broker_id, endpoint in alive.items()
+            for broker_id, endpoint in listed.items()
         ),
         cluster_id=image.cluster_id,
         controller_id=controller_id(context.broker.broker_id, alive),
@@ -158,6 +159,17 @@ def _without_topics(request: Any, context: RequestContext, image: MetadataImage)
         cluster_authorized_operations=operations_of(context.rights, ResourceType.CLUSTER) if asked else NOT_ASKED,
         error_code=ErrorCode.NONE,
     )
+
+
+def _just_crashed(context: RequestContext, image: MetadataImage) -> dict[BrokerId, Endpoint]:
+    """Leaders that were lost within the last second. Responses about topics still name them, as brokers without a role.
+
+    If librdkafka (2.16) hears in one response that a partition has a new leader and that the old one is gone, it often
+    forgets the new leader while it drops the old one, and asks again only up to a second later.
+    """
+    lost = context.broker.lost_leaders.recent()
+    endpoints = {broker_id: endpoint_of(image.brokers.get(broker_id), context.listener) for broker_id in lost}
+    return {broker_id: endpoint for broker_id, endpoint in endpoints.items() if endpoint is not None}
 
 
 def _brokers_to_ask(context: RequestContext, image: MetadataImage) -> dict[BrokerId, Endpoint]:

@@ -18,6 +18,7 @@ LATENCY_CLIENT: Final = loads.BENCHMARKS / "compare" / "latency_client.py"
 JAVA_CLIENT: Final = LATENCY_CLIENT.with_name("FailoverClient.java")
 RATE: Final = 1000
 LEADER_KILLS: Final = 2
+CONNECTED_SECONDS: Final = 0.5
 CONTROLLER_KILLS: Final = 1
 
 
@@ -90,17 +91,19 @@ def leader_failover(work: Work) -> Iterator[Sample]:
 
 
 def leader_failover_by_default(work: Work) -> Iterator[Sample]:
-    """As row 8, with producers that have their default settings: first confluent-kafka, then the Java client."""
+    """As row 8, with producers that have their default settings: first confluent-kafka, then the Java client. Their
+    connections are at least half a second old at a kill: Klamm does not hold back its answer to a client that has just
+    connected."""
     topic = work.topic(3, 3)
     producer = Producer({"bootstrap.servers": work.servers, "log_level": 0})
-    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic)):
+    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic), CONNECTED_SECONDS):
         yield Sample("confluent-kafka", seconds)
     del producer
     topic = work.topic(3, 3)
     command = ["java", "-cp", KafkaTools().class_path, str(JAVA_CLIENT), work.servers, topic]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True) as java:
-        for seconds in _kill_leaders(work, topic, partial(_record_of_java, java)):
+        for seconds in _kill_leaders(work, topic, partial(_record_of_java, java), CONNECTED_SECONDS):
             yield Sample("Java", seconds)
 
 
@@ -112,7 +115,7 @@ def _record_of_java(java: subprocess.Popen[str], partition: int) -> None:
         raise loads.ClientError("the Java producer has ended without an acknowledgement")
 
 
-def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None]) -> Iterator[float]:
+def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None], rest_s: float = 0.0) -> Iterator[float]:
     """The seconds from each kill until `acked_record` has written to the partition of the killed leader."""
     admin, acked = loads.admin(work.servers), [0, 0, 0]
     for _ in range(LEADER_KILLS):
@@ -120,6 +123,7 @@ def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None]) -
         for number in range(3):
             acked_record(number)
             acked[number] += 1
+        time.sleep(rest_s)
         active = work.cluster.active_controller()
         partition, leader = next((n, who) for n, who in loads.leaders(admin, topic).items() if who != active)
         began = time.monotonic()

@@ -322,5 +322,12 @@ def test_who_names_a_topic_is_told_the_leader_once_there_is_a_new_one() -> None:
         for answer in await asyncio.gather(*waiting):
             (led,) = answer.topics
             assert led.partitions[0].leader_id not in (-1, leader)
+            assert [broker.node_id for broker in answer.brokers] == [1, 2, 3], "librdkafka would lose a second"
+            assert answer.controller_id != leader
+        answer = await handlers.ask_async("metadata", newest, topics=[])
+        assert leader not in {broker.node_id for broker in answer.brokers}
+        await asyncio.sleep(1)
+        answer = await handlers.ask_async("metadata", newest, topics=[{"name": "led"}])
+        assert leader not in {broker.node_id for broker in answer.brokers}
 
     run_virtual(main)
