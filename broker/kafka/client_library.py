@@ -23,7 +23,7 @@ from .messages import get
 
 
 class ClientLibrary(Enum):
-    """As far as the table needs them."""
+    """As far as the table and OffsetFetch need them."""
 
     LIBRDKAFKA = auto()  # also in the clients of Confluent for Python, Go, .NET and JavaScript
     GIVES_UP = auto()  # kafka-python 3.0, and what is older than KIP-360, such as aiokafka 0.14

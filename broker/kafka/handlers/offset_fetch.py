@@ -15,6 +15,9 @@ count (KAFKA-19154; here in all versions).
 
 A group that is named twice is answered once. If the two entries differ, which no Kafka client sends, the answer is
 INVALID_REQUEST. The response is written topic by topic, because it may contain all offsets of all groups.
+
+librdkafka repeats this request only after it has lost its connection (its issue 5586). So a broker that is not the
+coordinator closes the connection, where other clients get an error.
 """
 
 from __future__ import annotations
@@ -29,8 +32,10 @@ from ....proto.identifiers import NONE_ID, TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...groups.group_listing import ask_each
 from ...groups.group_request import CommittedOffset, OffsetFetchAnswer, OffsetFetchRequest
+from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import encoded, get, make
+from ..route import ReconnectError
 from .shared.fields import number
 
 GROUPS_MAX: Final = 10_000
@@ -40,6 +45,7 @@ _FLEXIBLE: Final = 6
 _BATCHED_VERSION: Final = 8
 _TOPIC_ID_VERSION: Final = 10
 
+_MOVED: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 _INVALID: Final = OffsetFetchAnswer(ErrorCode.INVALID_REQUEST)
 
 
@@ -51,7 +57,7 @@ class _Fetched(NamedTuple):
 
 
 async def handle(request: Any, context: RequestContext) -> bytes:
-    """Answers each group separately."""
+    """Answers each group separately. :raises ReconnectError: librdkafka has asked the wrong broker"""
     version, time_slice = context.api_version, TimeSlice()
     require_stable = get(request, "require_stable", False)
     written = WireWriter(version >= _FLEXIBLE)
@@ -107,6 +113,8 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
             member_epoch=get(asked, "member_epoch", NONE_ID),
         )
     )
+    if answer.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA:
+        raise ReconnectError(f"librdkafka is to ask another coordinator for offsets: {answer.error.name}")
     return _Fetched(answer, names)
 
 

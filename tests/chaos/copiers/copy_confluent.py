@@ -81,8 +81,9 @@ def _copy_some(producer: Producer, consumer: Consumer, copying: Copying) -> bool
     name = ""
     try:
         for message in consumer.consume(RECORDS_MAX, timeout=POLL_SECONDS):
-            if message.error() is not None:
-                continue  # news of brokers and coordinators; no record was lost by it
+            if message.error() is not None:  # news of brokers and coordinators; no record was lost by it
+                print(f"at {time.time():.3f}: {message.error()}", file=sys.stderr, flush=True)
+                continue
             partition, offset = message.partition(), message.offset()
             assert partition is not None and offset is not None
             if not sources:

@@ -24,6 +24,8 @@ from klamm.broker.groups.group_request import (
     OffsetFetchRequest,
     TransactionOffsetCommitRequest,
 )
+from klamm.broker.kafka.client_library import ClientLibrary
+from klamm.broker.kafka.route import ReconnectError
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.cluster.process import time_slice
 from klamm.cluster.security.authorization import Authorization
@@ -289,6 +291,25 @@ def test_offset_fetch_that_is_refused(version: int) -> None:
         return
     group = of_group(response, version)
     assert (group.error_code, group.topics) == (ErrorCode.NOT_COORDINATOR, ())
+
+
+@pytest.mark.parametrize("error", [ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE])
+@pytest.mark.parametrize("version", [7, 9])
+def test_librdkafka_loses_its_connection_instead_of_an_error_that_it_would_not_retry(
+    version: int, error: ErrorCode
+) -> None:
+    made, _ = handlers(fetch=OffsetFetchAnswer(error))
+    made.library = ClientLibrary.LIBRDKAFKA
+    with pytest.raises(ReconnectError, match=error.name):
+        made.ask("offset_fetch", version, **fetch_values(made, version, {"a": (0,)}))
+
+
+@pytest.mark.parametrize("error", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.GROUP_AUTHORIZATION_FAILED])
+def test_librdkafka_gets_the_other_errors_of_offset_fetch(error: ErrorCode) -> None:
+    made, _ = handlers(fetch=OffsetFetchAnswer(error))
+    made.library = ClientLibrary.LIBRDKAFKA
+    response = made.ask("offset_fetch", 9, **fetch_values(made, 9, {"a": (0,)}))
+    assert of_group(response, 9).error_code == error
 
 
 def test_offset_fetch_of_a_topic_id_that_is_not_there() -> None:
