@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 TOGETHER_MAX: Final = 32
+_SHORT_TURN_SECONDS: Final = 0.002
+"""After such a turn, one connection is enough. More would make the next turn longer, and so again ask for more."""
 _PLAIN_PER_SECOND: Final = 1_000
 """A new connection takes about 0.2 ms."""
 
@@ -30,7 +32,8 @@ class Backlog:
     def take(self) -> Iterator[tuple[socket.socket, str]]:
         """Yields more connections with their hosts. Call it when the event loop has accepted one."""
         before, self._taken_at = self._taken_at, self._now()
-        for _ in range(min(int((self._taken_at - before) * self._per_second), TOGETHER_MAX)):
+        beyond_short = self._taken_at - before - _SHORT_TURN_SECONDS
+        for _ in range(min(int(beyond_short * self._per_second), TOGETHER_MAX)):
             try:
                 accepted, address = self._socket.accept()
             except OSError:  # none is waiting; any other error comes again at the event loop's next accept

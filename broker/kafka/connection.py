@@ -487,7 +487,7 @@ class Connection(asyncio.BufferedProtocol):
             future, finish, holds_frame = result
             if not holds_frame:
                 size = 0
-        elif inspect.isawaitable(result):
+        elif type(result) is not bytes and inspect.isawaitable(result):  # the second test is slow if it fails
             future = asyncio.ensure_future(result)
             finish = partial(encoded_response, route)
         else:

@@ -19,6 +19,7 @@ from .outbox import UnsentAnswers
 
 logger = logging.getLogger(__name__)
 
+_NO_RATE_LIMIT: Final = 2**31 - 1
 _SWEEP_SECONDS_MAX: Final = 10.0
 _ROOM_AGAIN: Final = 0.75
 """The broker reads from all connections again once requests hold less than this fraction of the limit."""
@@ -64,8 +65,8 @@ class ConnectionLimits:
         self.full = False  # requests hold too much memory: only the favoured connection may take more
         self.connections: Final[dict[LimitedConnection, str]] = {}  # each with its client's host
         self._per_ip: Counter[str] = Counter()
-        self._rates_max = {"": config.connection_rate_max}
-        self._rates_max |= {each.name: each.connection_rate_max for each in config.listeners}
+        rates = {"": config.connection_rate_max} | {each.name: each.connection_rate_max for each in config.listeners}
+        self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
         self._rates = {name: SampledRate() for name in self._rates_max}  # of new connections; "": all listeners
         self._all_closed = asyncio.Event()
         self._unsent_answers = UnsentAnswers()
@@ -115,10 +116,13 @@ class ConnectionLimits:
 
     def pause_for_new(self, listener: str) -> int:
         """Counts a new connection. Returns for how many milliseconds it must wait before it is served (KIP-612)."""
-        now_ms = round(self.now() * 1000)
-        for name in ("", listener):
-            self._rates[name].record(1, now_ms)
-        return max(self._rates[name].pause_ms(self._rates_max[name], now_ms) for name in ("", listener))
+        pause_ms = 0
+        for name, rate in self._rates.items():
+            if name in ("", listener):
+                now_ms = round(self.now() * 1000)
+                rate.record(1, now_ms)
+                pause_ms = max(pause_ms, rate.pause_ms(self._rates_max[name], now_ms))
+        return pause_ms
 
     def closed(self, connection: LimitedConnection) -> None:
         """Forgets a closed connection and the memory that it held."""

@@ -49,7 +49,7 @@ _BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_answer=False, han
 class SaslConnection(Connection):
     """Made by the listener for each connection that it accepts."""
 
-    __slots__ = ("_exchange", "_is_open", "_login", "_refusal", "_requests_left", "_sasl")
+    __slots__ = ("_exchange", "_is_open", "_is_stranger", "_login", "_refusal", "_requests_left", "_sasl")
 
     def __init__(self, listener: ListenerContext, frames: FrameReader, connection_id: int) -> None:
         super().__init__(listener, frames, connection_id)
@@ -60,6 +60,7 @@ class SaslConnection(Connection):
         self._login = LoginState(sasl.config.mechanisms, sasl.config.lifetimes_ms)
         self._exchange: Exchange | None = None
         self._is_open = False  # logged in without an end: requests need no look at the login
+        self._is_stranger = True  # until the first login
         self._requests_left = REQUESTS_BEFORE_LOGIN_MAX
         self._refusal: str | None = None  # why the login has failed; the answer waits
 
@@ -76,15 +77,18 @@ class SaslConnection(Connection):
         if self._refusal is not None and not self._closing:  # most clients close the connection themselves
             self.log_end(f"login failed: {self._refusal}")
         super().connection_lost(exc)
-        self._sasl.strangers.left(self)
+        if self._is_stranger:
+            self._sasl.strangers.left(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = self._frames.buffer()
-        return buffer if self._login.is_renewal else buffer[:_READ_BYTES_MAX]
+        return buffer[:_READ_BYTES_MAX] if self._is_stranger else buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        if self._is_open or self._resting or self._login.is_renewal:
+        if not self._is_stranger or self._resting:
             super().buffer_updated(nbytes)
+            return
+        if self._sasl.strangers.served_at_once(super().buffer_updated, nbytes):
             return
         self._resting = True  # so that whole requests are only queued
         super().buffer_updated(nbytes)
@@ -93,11 +97,11 @@ class SaslConnection(Connection):
             self._rest()
 
     def _rest(self) -> None:
-        if self._login.is_renewal:
-            super()._rest()
-        else:
+        if self._is_stranger:
             self._resting = True
             self._sasl.strangers.wait_for_turn(self._go_on, has_begun=self._exchange is not None)
+        else:
+            super()._rest()
 
     def _certificate(self) -> None:
         """TLS has checked it, but only the login says who the client is. So it needs no name, as in Kafka."""
@@ -105,7 +109,7 @@ class SaslConnection(Connection):
     # --- limits ----------------------------------------------------------------------------------------------
 
     def _report_held(self, whole: int, unfinished: int) -> None:
-        if self._login.is_renewal or self._closing:
+        if not self._is_stranger or self._closing:
             super()._report_held(whole, unfinished)
         else:
             self._sasl.strangers.held(self, whole + unfinished)
@@ -123,7 +127,7 @@ class SaslConnection(Connection):
         if self._is_open or (len(frame) < HEADER.size and not self._login.expects_bare_token):
             super()._serve(frame)  # which raises an error for a request without a header
             return
-        if not self._login.is_renewal:
+        if self._is_stranger:
             self._requests_left -= 1
             if self._requests_left < 0:
                 self.close(f"more than {REQUESTS_BEFORE_LOGIN_MAX} requests before the login")
@@ -159,13 +163,12 @@ class SaslConnection(Connection):
 
     def _answer_login(self, step: LoginStep, route: Route, frame: bytearray) -> bytes | Awaitable[bytes]:
         """The encoded response, or an awaitable of it."""
+        if step is LoginStep.TAKE_TOKEN:
+            return self._take_token(read_client_id(frame, route)[1].byte_string(), route.version)
+        if step is LoginStep.BEGIN:
+            return self._begin_exchange(read_client_id(frame, route)[1].string(), route.version)
         if step is LoginStep.TELL_VERSIONS:
             return self._tell_versions(route, frame)
-        _, body = read_client_id(frame, route)
-        if step is LoginStep.BEGIN:
-            return self._begin_exchange(body.string(), route.version)
-        if step is LoginStep.TAKE_TOKEN:
-            return self._take_token(body.byte_string(), route.version)
         error = ErrorCode.ILLEGAL_SASL_STATE
         if route.api.key == API_VERSIONS_KEY:
             response = api_versions.encode_error(route.version, error)
@@ -251,6 +254,7 @@ class SaslConnection(Connection):
         self._last_header = None
         self._client = ClientIdentity(f"User:{login.user}", self._client.host)
         self._is_open = not lifetime_ms
+        self._is_stranger = False
         self._sasl.strangers.left(self)
         self._frames.set_limit(self._sasl.request_bytes_max, "socket.request.max.bytes")
         return lifetime_ms

@@ -10,6 +10,7 @@ for all. And on a busy broker, they still get their share.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,10 +20,10 @@ BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all strangers at a listener together."""
 SECONDS_MAX: Final = 10.0
 _SWEEP_SECONDS: Final = 1.0
-TOGETHER_MIN: Final = 2
-"""Strangers that are served before the event loop looks for requests of other clients. Each takes about 0.1 ms."""
 _SHARE: Final = 0.25
-"""More are served for this share of the time that other clients have had. So they get a fifth of a busy broker."""
+"""A turn serves one stranger, and more for this share of the time that others have had: a fifth of a busy broker."""
+_PAUSE: Final = 0.5
+"""A stranger needs no turn if the broker has paused after the last one, for this share of the time which that took."""
 
 
 class Stranger(Protocol):
@@ -52,7 +53,9 @@ class Strangers:
         self._held_bytes = 0
         self._waiting: deque[Callable[[], None]] = deque()
         self._waiting_first: deque[Callable[[], None]] = deque()
+        # These two are by perf_counter. uvloop's clock counts whole milliseconds, and a stranger takes a tenth of one.
         self._others_since: float | None = None  # since when others have had the event loop; None: no turn is due
+        self._pause_ends = 0.0
         self._sweep: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -81,6 +84,16 @@ class Strangers:
         if not self._per_ip[visit.host]:
             del self._per_ip[visit.host]
 
+    def served_at_once(self, serve: Callable[[int], None], byte_count: int) -> bool:
+        """Calls `serve(byte_count)` if this stranger comes alone. False: it has to wait for a turn."""
+        begun = time.perf_counter()
+        if self._others_since is not None or begun < self._pause_ends:
+            return False
+        serve(byte_count)
+        ended = time.perf_counter()
+        self._pause_ends = ended + (ended - begun) * _PAUSE
+        return True
+
     def wait_for_turn(self, serve: Callable[[], None], *, has_begun: bool) -> None:
         """Calls `serve` soon, but only a few strangers in each turn of the event loop.
 
@@ -89,21 +102,22 @@ class Strangers:
         """
         (self._waiting_first if has_begun else self._waiting).append(serve)
         if self._others_since is None:
-            self._others_since = self._loop.time()
+            self._others_since = time.perf_counter()
             self._loop.call_soon(self._take_turn)
 
     def _take_turn(self) -> None:
         assert self._others_since is not None
-        now = self._loop.time
-        ends, served = now() + (now() - self._others_since) * _SHARE, 0
+        begun = time.perf_counter()
+        ends = begun + (begun - self._others_since) * _SHARE
         try:
-            while (waiting := self._waiting_first or self._waiting) and (served < TOGETHER_MIN or now() < ends):
-                served += 1
+            while waiting := self._waiting_first or self._waiting:
                 waiting.popleft()()
+                if time.perf_counter() >= ends:
+                    break
         finally:
             self._others_since = None
             if self._waiting_first or self._waiting:
-                self._others_since = now()
+                self._others_since = time.perf_counter()
                 self._loop.call_soon(self._take_turn)
 
     def held(self, stranger: Stranger, size: int) -> None:

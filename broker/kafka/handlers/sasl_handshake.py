@@ -9,7 +9,7 @@ in at once.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from functools import cache
 from typing import Any
 
 from ....proto.errors import ErrorCode
@@ -22,7 +22,8 @@ def handle(request: Any, context: RequestContext) -> bytes:
     return encode_response(ErrorCode.ILLEGAL_SASL_STATE)
 
 
-def encode_response(error: ErrorCode, mechanisms: Collection[str] = ()) -> bytes:
+@cache  # a broker has only a few different ones
+def encode_response(error: ErrorCode, mechanisms: tuple[str, ...] = ()) -> bytes:
     """The response, which looks the same in both versions."""
     writer = WireWriter()
     writer.int16(error)

@@ -330,8 +330,9 @@ def test_when_memory_for_strangers_is_short_those_go_who_hold_the_most(monkeypat
 
 @pytest.fixture
 def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Turns of the event loop count as short, however slow the machine is."""
+    """Turns of the event loop count as short, and so do pauses, however slow the machine is."""
     monkeypatch.setattr(strangers, "_SHARE", 0)
+    monkeypatch.setattr(strangers, "_PAUSE", 1e9)
 
 
 @pytest.mark.usefixtures("short_turns")
@@ -354,20 +355,65 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
                 await heartbeat(client)
                 for each in others:
                     assert (await each.receive())[1].error_code == ErrorCode.NONE
-        assert begun[0] <= strangers.TOGETHER_MIN
+        assert begun[0] <= 1
 
     run(test)
 
 
 def test_strangers_take_turns_and_those_who_have_begun_a_login_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: 0.0)
+        monkeypatch.setattr(time, "perf_counter", lambda: 0.0)
         waiting, order = strangers.Strangers(per_ip_max=1), list[int]()
         for number in range(6):
             waiting.wait_for_turn(partial(order.append, number), has_begun=number in (3, 5))
-        for expected in ([3, 5], [3, 5, 0, 1], [3, 5, 0, 1, 2, 4]):
+        for turns in range(1, 7):
             await asyncio.sleep(0)
-            assert order == expected
+            assert order == [3, 5, 0, 1, 2, 4][:turns]
+
+    asyncio.run(test())
+
+
+def test_a_turn_does_not_last_until_the_event_loops_clock_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That of uvloop counts whole milliseconds, in which ten strangers would be served."""
+
+    async def test() -> None:
+        served, now = list[None](), [0.00099]
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: int(now[0] * 1000) / 1000)
+        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
+        waiting = strangers.Strangers(per_ip_max=1)
+
+        def serve() -> None:
+            now[0] += 0.0001
+            served.append(None)
+
+        for _ in range(20):
+            waiting.wait_for_turn(serve, has_begun=False)
+        now[0] += 0.00002
+        await asyncio.sleep(0)
+        assert len(served) == 1
+
+    asyncio.run(test())
+
+
+def test_only_a_stranger_that_comes_alone_is_served_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test() -> None:
+        served, now = list[int](), [1.0]
+        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
+        waiting = strangers.Strangers(per_ip_max=1)
+
+        def serve(byte_count: int) -> None:
+            now[0] += 0.001
+            served.append(byte_count)
+
+        assert waiting.served_at_once(serve, 1)
+        now[0] += 0.0004
+        assert not waiting.served_at_once(serve, 2), "it is too close behind the first"
+        waiting.wait_for_turn(partial(serve, 2), has_begun=False)
+        now[0] += 1
+        assert not waiting.served_at_once(serve, 3), "it would overtake the second"
+        await asyncio.sleep(0)
+        assert waiting.served_at_once(serve, 4)
+        assert served == [1, 2, 4]
 
     asyncio.run(test())
 
@@ -378,7 +424,7 @@ def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPa
 
     async def test() -> None:
         served, now = list[None](), [0.0]
-        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now[0])
+        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
         waiting = strangers.Strangers(per_ip_max=1)
 
         def serve() -> None:
@@ -432,6 +478,7 @@ def test_a_stranger_waits_for_a_turn_only_with_a_whole_request(monkeypatch: pyte
             wait_for_turn(serve, has_begun=has_begun)
 
         monkeypatch.setattr(waiting, "wait_for_turn", noting)
+        monkeypatch.setattr(waiting, "served_at_once", lambda *_: False)  # as beside other strangers
         frame = struct.pack(">ihhih", 10, 18, 0, 7, -1)
         async with served.client() as client:
             client.send_bytes(frame[:-1])
