@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from klamm.client import Admin, NewTopic
@@ -25,32 +26,52 @@ SETTINGS = {
 
 
 def logins() -> list[Measurement]:
-    """One broker. A producer sends 500 records per second, by turns alone and while others log in and leave again."""
+    """One broker. A producer sends 500 records per second, by turns alone and while others log in and leave again.
+
+    In a third turn they log in at a broker of another cluster. That shows what the producer loses just because all
+    these processes share the machine's cores.
+    """
     alone: list[float] = []
     beside: list[float] = []
+    elsewhere: list[float] = []
     rates: list[float] = []
-    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=SETTINGS) as cluster:
-        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-            admin.set_password(USER, PASSWORD, "SCRAM-SHA-256")
-            admin.create_topics([NewTopic("records", 1)])
-        address = cluster.kafka_bootstrap_servers
+    with _broker() as address, _broker() as other_address:
         login = f"security.protocol=sasl_plaintext&sasl.mechanisms=SCRAM-SHA-256&sasl.username={USER}"
         producer = ("produce", f"{address}?{login}&sasl.password={PASSWORD}", "records", RECORDS_PER_SECOND, SECONDS)
-        others = ("logins", *address.split(":"), USER, PASSWORD, LOGINS_PER_SECOND, SECONDS + 1)
         for _ in range(TURNS):
             ((_, high),) = _run(producer)
             alone.append(high)
-            (_, high), (rate, failed) = _run(producer, others)
-            assert not failed, f"{failed:.0f} logins failed"
+            high, rate = _beside_logins(producer, address)
             beside.append(high)
             rates.append(rate)
+            elsewhere.append(_beside_logins(producer, other_address)[0])
     times = tuple(more / less for more, less in zip(beside, alone, strict=True))
+    by_sharing = tuple(more / less for more, less in zip(elsewhere, alone, strict=True))
     return [
         Measurement("SCRAM logins", "/s", f"{LOGINS_PER_SECOND:,}/s, within 2 %", tuple(rates), _keeps_pace),
         Measurement("99th percentile of a producer, alone", "ms", "", tuple(alone), None),
         Measurement("99th percentile beside the logins", "ms", "", tuple(beside), None),
         Measurement("the second by the first", "times", "at most 2", times, lambda found: found.median <= TIMES_MAX),
+        Measurement("the same, with logins at another broker", "times", "", by_sharing, None),
     ]
+
+
+@contextmanager
+def _broker() -> Iterator[str]:
+    """The address of a new broker with a user and a topic."""
+    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=SETTINGS) as cluster:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+            admin.set_password(USER, PASSWORD, "SCRAM-SHA-256")
+            admin.create_topics([NewTopic("records", 1)])
+        yield cluster.kafka_bootstrap_servers
+
+
+def _beside_logins(producer: tuple[object, ...], address: str) -> tuple[float, float]:
+    """The producer's 99th percentile in ms, and the logins per second at this address."""
+    others = ("logins", *address.split(":"), USER, PASSWORD, LOGINS_PER_SECOND, SECONDS + 1)
+    (_, high), (rate, failed) = _run(producer, others)
+    assert not failed, f"{failed:.0f} logins failed"
+    return high, rate
 
 
 def _keeps_pace(rates: Measurement) -> bool:
