@@ -106,7 +106,8 @@ CRASH_GRACE_MS = NodeConfigKey(
     "broker.crash.grace.ms",
     parse_int(minimum=0, maximum=3_600_000),
     250,
-    "How long after its connection broke a broker is fenced, unless it reconnects first.",
+    "How long after its connection broke a broker is fenced, unless it reconnects first. If its port for other nodes "
+    "refuses connections too, it is fenced at once.",
 )
 # When a leader's process dies, its connections break and the others notice at once. These timeouts are for a leader
 # that hangs or is cut off from the network. Shorter ones would cost an idle quorum CPU time and gain little.

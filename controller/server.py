@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from ..cluster.clock import Clock
@@ -22,6 +23,7 @@ from ..proto.node_network import SocketDirectoryError
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
 from .active_controller import ActiveController, TopicDefaults
 from .config import ControllerConfig
+from .crash_probe import refuses_connections
 from .decisions import decision_version
 from .first_start import check_is_new
 from .first_users import encode_users, read_users
@@ -109,6 +111,7 @@ class ControllerServer:
             machine=self._machine,
             session_timeout_ms=config.session_timeout_ms,
             crash_grace_ms=config.crash_grace_ms,
+            is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
         )
         self._machine.on_change = self._sessions.image_changed

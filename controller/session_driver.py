@@ -8,11 +8,13 @@ that is sent to it at once, without waiting for its next heartbeat.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from typing import Final, Protocol
 
+from ..cluster.broker import Endpoint
 from ..cluster.clock import Clock
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatAnswer, QuorumNode
@@ -31,6 +33,8 @@ from .state_machine import MetadataStateMachine
 logger = logging.getLogger(__name__)
 
 TICK_MS_MAX: Final = 250
+PROBE_PAUSES_MS: Final = (0, 10, 40)
+"""Before each look at the port of a broker whose stream broke. A dying process closes one socket after another."""
 
 
 class Proposer(Protocol):
@@ -82,9 +86,11 @@ class SessionDriver:
         machine: MetadataStateMachine,
         session_timeout_ms: int,
         crash_grace_ms: int,
+        is_port_closed: Callable[[Endpoint], Awaitable[bool]],
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
     ) -> None:
         """`controllers` are those that brokers should know, if they can be others than in the configuration."""
+        self._is_port_closed = is_port_closed
         self._controllers = controllers
         self._clock = clock
         self._machine = machine
@@ -120,7 +126,7 @@ class SessionDriver:
             stream.end()
 
     async def stop(self) -> None:
-        """Cancels the pending proposals."""
+        """Cancels the pending proposals and probes."""
         self.resigned()
         for task in self._tasks:
             task.cancel()
@@ -167,11 +173,30 @@ class SessionDriver:
         self.full_brokers = self.full_brokers - {heartbeat.broker_id}
         if self._proposer is not None:
             logger.info("broker_stream_broken broker=%d broker_epoch=%d", heartbeat.broker_id, heartbeat.broker_epoch)
-            self._sessions.stream_broken(
-                BrokerId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch), self._clock.monotonic_ms()
-            )
+            broker_id, broker_epoch = BrokerId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch)
+            self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
             self._act()
             self._act_after(self._crash_grace_ms + 1)
+            self._begin(self._probe(broker_id, broker_epoch), "session-probe")
+
+    async def _probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
+        """Ends the grace of a broker early if its process is gone."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._crash_grace_ms / 1000):
+                for pause_ms in PROBE_PAUSES_MS:
+                    await asyncio.sleep(pause_ms / 1000)
+                    broker = self._machine.image.brokers.get(broker_id)
+                    if broker is None or not broker.active or broker_id in self._current:
+                        return
+                    if broker.endpoint_for_brokers and await self._is_port_closed(broker.endpoint_for_brokers):
+                        self._sessions.port_closed(broker_id, broker_epoch)
+                        self._act()
+                        return
+
+    def _begin(self, work: Coroutine[None, None, None], name: str) -> None:
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def _heartbeat(self, stream: SessionStream, heartbeat: BrokerHeartbeat) -> None:
         broker_id = BrokerId(heartbeat.broker_id)
@@ -199,9 +224,7 @@ class SessionDriver:
         if self._proposer is None:
             return
         for proposal in self._sessions.tick(self._clock.monotonic_ms()):
-            task = asyncio.create_task(self._propose(self._proposer, proposal), name="session-proposal")
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._begin(self._propose(self._proposer, proposal), "session-proposal")
         for broker_id, stream in self._current.items():
             if stream.heartbeat is None:
                 continue

@@ -5,7 +5,8 @@ visible in the image. Until then it is pending. There is one pending proposal pe
 comes of it.
 
     a broker is alive       from its registration or heartbeat until `session_timeout_ms` later, or until
-                            `crash_grace_ms` after its stream broke, whichever is sooner
+                            `crash_grace_ms` after its stream broke, whichever is sooner; there is no grace if its port
+                            is closed too
     propose to fence it     it is unfenced and not alive, or asks to be fenced
     propose to unfence it   it is fenced and alive, does not want to be fenced or to leave, and has replayed its own
                             registration (rule 20)
@@ -85,6 +86,7 @@ class _Session:
     broker_epoch: BrokerEpoch
     last_contact_ms: int
     broken_since_ms: int | None = None
+    is_port_closed: bool = False  # since then
     metadata_end_offset: MetadataOffset | None = None  # None: not heard from yet
     want_shutdown: bool = False
     want_fence: bool = True  # until it says otherwise
@@ -164,6 +166,7 @@ class BrokerSessions:
             session = self._sessions[broker_id] = _Session(broker_epoch, now_ms)
         session.last_contact_ms = now_ms
         session.broken_since_ms = None
+        session.is_port_closed = False
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
         session.want_fence = want_fence
@@ -187,6 +190,12 @@ class BrokerSessions:
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is None:
             session.broken_since_ms = now_ms
+
+    def port_closed(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
+        """Nobody listens at this broker's address. Ignored unless its stream is broken."""
+        session = self._sessions.get(broker_id)
+        if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is not None:
+            session.is_port_closed = True
 
     def proposal_failed(self, broker_id: BrokerId, now_ms: int) -> None:
         """A proposal for this broker was rejected, or its outcome is unknown. It may be repeated soon."""
@@ -244,6 +253,8 @@ class BrokerSessions:
         return None
 
     def _why_dead(self, broker: BrokerRegistration, session: _Session, now_ms: int) -> str | None:
+        if session.is_port_closed:
+            return "its stream broke, and its port is closed"
         # A broker that shuts down closes its stream on purpose: no grace period is needed.
         grace_ms = 0 if broker.in_controlled_shutdown else self._crash_grace_ms
         if session.broken_since_ms is not None and now_ms - session.broken_since_ms >= grace_ms:

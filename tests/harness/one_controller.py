@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from harness.fake_raft import FakeRaft
 from klamm.cluster.broker import TRANSACTION_VERSION
 from klamm.cluster.clock import Clock
@@ -39,11 +41,14 @@ class OneController:
         clock = clock or SystemClock()
         self.machine = MetadataStateMachine(log or MetadataLog())
         self.raft = FakeRaft(self.machine)
+        self.probes: list[bool | None] = []
+        """What the next looks at a broker's port find: closed, open, or no answer at all. After them it is open."""
         self.sessions = SessionDriver(
             clock=clock,
             machine=self.machine,
             session_timeout_ms=session_timeout_ms,
             crash_grace_ms=crash_grace_ms,
+            is_port_closed=self._is_port_closed,
         )
         self.machine.on_change = self.sessions.image_changed
         self.controller = ActiveController(
@@ -65,6 +70,10 @@ class OneController:
             controller=self.controller,
             sessions=self.sessions,
         )
+
+    async def _is_port_closed(self, _: object) -> bool:
+        found = self.probes.pop(0) if self.probes else False
+        return await asyncio.Future[bool]() if found is None else found
 
     async def stop(self) -> None:
         self.service.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 
+import pytest
 from harness.fake_controllers import until
 from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.one_controller import OneController, register_command
@@ -101,6 +102,39 @@ def test_a_broken_stream_fences_after_the_grace() -> None:
         assert 100 <= round(now_ms() - began_ms) < 110
 
     run(test, crash_grace_ms=100)
+
+
+@pytest.mark.parametrize(
+    ("probes", "after_ms"), [([True], 0), ([False, True], 10), ([False, False, True], 50), ([None, True], 100)]
+)
+def test_a_closed_port_ends_the_grace(probes: list[bool | None], after_ms: int) -> None:
+    async def test(node: OneController, epoch: int) -> None:
+        wire = Wire(node)
+        await wire.beat(epoch, epoch + 1)
+        await until(lambda: not fenced(node))
+        began_ms, node.probes = now_ms(), list(probes)
+        await wire.cut()
+        await until(lambda: fenced(node))
+        assert after_ms <= round(now_ms() - began_ms) < after_ms + 10
+
+    run(test, crash_grace_ms=100)
+
+
+def test_the_port_of_a_broker_that_is_back_is_left_alone() -> None:
+    async def test(node: OneController, epoch: int) -> None:
+        old = Wire(node)
+        await old.beat(epoch, epoch + 1)
+        await until(lambda: not fenced(node))
+        node.probes = [False, True]
+        await old.cut()
+        await until(lambda: node.probes == [True])
+        new = Wire(node)
+        await new.beat(epoch, epoch + 2)
+        await asyncio.sleep(0.2)
+        assert (fenced(node), node.probes) == (False, [True])
+        await new.cut()
+
+    run(test, crash_grace_ms=150)
 
 
 def test_a_stream_that_replaces_another_keeps_the_session() -> None:

@@ -109,6 +109,20 @@ def test_a_broken_stream_fences_after_a_short_grace() -> None:
     assert not controller.alive(1)
 
 
+def test_a_closed_port_counts_only_while_the_stream_of_the_same_process_is_broken() -> None:
+    controller = Controller(cluster_of(1))
+    sessions, broker, epoch = controller.sessions, BrokerId(1), controller.epoch(1)
+    controller.heartbeat(1)
+    sessions.port_closed(broker, epoch)
+    controller.break_stream(1)
+    sessions.port_closed(broker, BrokerEpoch(epoch - 1))
+    assert controller.tick() == []
+    sessions.port_closed(broker, epoch)
+    assert controller.reason(controller.tick(), 1) == "its stream broke, and its port is closed"
+    controller.heartbeat(1)
+    assert controller.alive(1)
+
+
 def test_a_stream_that_comes_back_in_time_is_forgiven() -> None:
     controller = Controller(cluster_of(1))
     controller.heartbeat(1)
