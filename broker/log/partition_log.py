@@ -678,7 +678,7 @@ class PartitionLog:
 
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
-        return self._old_segments.take_deleted_files()
+        return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
     # -- flush and close
 

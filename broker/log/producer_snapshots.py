@@ -22,7 +22,7 @@ from .errors import CorruptFileError
 from .offset_gaps import lacks_records
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
-from .segments.segment import Segment, file_name
+from .segments.segment import DELETED_SUFFIX, Segment, file_name
 from .segments.segment_list import SegmentList
 
 logger = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ _DISTANCE_BATCHES: Final = 5_000
 _WEIGHT: Final = 500
 """It is so many times a snapshot's size at least: with thousands of producers, one takes milliseconds."""
 _WITHIN_MAX: Final = 16
-"""A roll has to remove them all while an append waits."""
+"""A roll has to rename them all while an append waits."""
 
 
 class ProducerSnapshots:
@@ -46,6 +46,7 @@ class ProducerSnapshots:
         self._folder = folder
         self._offsets = sorted(offsets)
         self._unsynced: set[int] = set()
+        self._deleted_files: list[str] = []
         self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
         self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
 
@@ -69,8 +70,9 @@ class ProducerSnapshots:
             self._unsynced.add(offset)
         descriptor = self._file_system.open(path, create=True)
         try:
-            self._file_system.truncate(descriptor, 0)
             write_all(self._file_system, descriptor, data, 0)
+            # Not to 0 before the write: ext4 would then send the file to the disk when it is closed.
+            self._file_system.truncate(descriptor, len(data))
             if sync:
                 self._file_system.sync(descriptor)
                 self._unsynced.discard(offset)
@@ -102,8 +104,7 @@ class ProducerSnapshots:
             self.write(states, sync=False)
             first = bisect_right(self._offsets, base_offset)
             if len(self._offsets) - first > _WITHIN_MAX:
-                spare = self._offsets.pop(first + _most_spare([base_offset, *self._offsets[first:]]))
-                remove_if_present(self._file_system, self.path(spare))
+                self._discard(self._offsets.pop(first + _most_spare([base_offset, *self._offsets[first:]])))
         except OSError as error:
             logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(states.end_offset), error)
 
@@ -194,8 +195,23 @@ class ProducerSnapshots:
         for offset in self._offsets[:-1]:
             if offset < last and offset not in base_offsets:
                 self._offsets.remove(offset)
-                remove_if_present(self._file_system, self.path(offset))
+                self._discard(offset)
         self._unsynced.intersection_update(self._offsets)
+
+    def _discard(self, offset: int) -> None:
+        """Only renames the file, because an append waits. Removing it can take seconds while the disk is busy."""
+        path = self.path(offset)
+        try:
+            self._file_system.replace(path, path + DELETED_SUFFIX)
+        except OSError:  # it is gone, or a full disk has no space for a longer name
+            remove_if_present(self._file_system, path)
+        else:
+            self._deleted_files.append(path + DELETED_SUFFIX)
+
+    def take_deleted_files(self) -> list[str]:
+        """Returns the files that were renamed since the last call, to be removed off the event loop."""
+        taken, self._deleted_files = self._deleted_files, []
+        return taken
 
     def remove_between(self, begin: int, end: int) -> None:
         """Removes those from `begin` up to `end`."""

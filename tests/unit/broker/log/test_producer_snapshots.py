@@ -57,6 +57,22 @@ def test_a_truncation_reads_little_of_a_large_log(restart: str | None, segment_b
     assert append(log, b"998", producer_id=2, base_sequence=332).base_offset == 998
 
 
+@pytest.mark.parametrize("segment_bytes", [1 << 30, 20 * DISTANCE])
+def test_no_append_waits_for_the_removal_of_a_file(segment_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy disk that has taken more than a second, in which the broker sends no heartbeat."""
+    disk = FakeFileSystem()
+    log = new_log(disk, LogConfig(index_interval_bytes=500, segment_bytes=segment_bytes))
+    removed: list[str] = []
+    monkeypatch.setattr(disk, "remove", removed.append)
+    for number in range(1_000):
+        append(log, producer_id=1, base_sequence=number)
+    assert [path for path in removed if path in disk.files] == []
+    left = log.take_deleted_files()
+    assert left
+    assert sorted(left) == sorted(path for path in disk.files if path.endswith(".deleted"))
+    assert log.take_deleted_files() == []
+
+
 def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading a header takes microseconds, and eight megabytes of the smallest batches have a hundred thousand."""
     monkeypatch.undo()
