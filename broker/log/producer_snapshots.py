@@ -10,7 +10,7 @@ extra snapshots until it is rolled: many near its end, where most truncations fa
 from __future__ import annotations
 
 import logging
-from bisect import bisect_right
+from bisect import bisect_right, insort
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -66,9 +66,10 @@ class ProducerSnapshots:
         offset, data = states.end_offset, states.encode()
         self.due_in = max(_DISTANCE_BYTES, _WEIGHT * len(data))
         path = self.path(offset)
-        if not sync:
-            self._unsynced.add(offset)
+        self._unsynced.add(offset)
         descriptor = self._file_system.open(path, create=True)
+        if offset not in self._offsets:  # even if a later step fails: a truncation must find the file
+            insort(self._offsets, offset)
         try:
             write_all(self._file_system, descriptor, data, 0)
             # Not to 0 before the write: ext4 would then send the file to the disk when it is closed.
@@ -78,9 +79,6 @@ class ProducerSnapshots:
                 self._unsynced.discard(offset)
         finally:
             self._file_system.close(descriptor)
-        if offset not in self._offsets:
-            self._offsets.append(offset)
-            self._offsets.sort()
 
     def write_last(self, states: ProducerStates, end_offset: int) -> None:
         """Spares the next start from reading batches. If the disk is full, the file may be torn, which is detected.

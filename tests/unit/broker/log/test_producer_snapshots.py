@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from random import Random
 
@@ -71,6 +72,17 @@ def test_no_append_waits_for_the_removal_of_a_file(segment_bytes: int, monkeypat
     assert left
     assert sorted(left) == sorted(path for path in disk.files if path.endswith(".deleted"))
     assert log.take_deleted_files() == []
+
+
+def test_a_truncation_removes_a_snapshot_whose_writing_failed_at_the_last_step() -> None:
+    """It is valid, so a restart would take batches that were cut off for written ones."""
+    disk = FakeFileSystem()
+    log = new_log(disk, LARGE)
+    disk.fail_next("truncate", errno.ENOSPC, path_end=".snapshot")
+    while not snapshots(disk):
+        append(log, producer_id=1, base_sequence=log.log_end_offset)
+    log.truncate_to(Offset(snapshots(disk)[0] - 1))
+    assert snapshots(disk) == []
 
 
 def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
