@@ -16,8 +16,8 @@ count (KAFKA-19154; here in all versions).
 A group that is named twice is answered once. If the two entries differ, which no Kafka client sends, the answer is
 INVALID_REQUEST. The response is written topic by topic, because it may contain all offsets of all groups.
 
-librdkafka repeats this request only after it has lost its connection (its issue 5586). So a broker that is not the
-coordinator closes the connection, where other clients get an error.
+librdkafka does not repeat this request after NOT_COORDINATOR (its issue 5586), but it does after a lost connection.
+So a broker that is not the coordinator closes the connection, where other clients get an error.
 """
 
 from __future__ import annotations
