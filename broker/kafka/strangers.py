@@ -5,11 +5,15 @@ whose requests are small, as they are in every honest login, do not notice.
 
 They also take turns. If thousands log in at once, a request of a client that has logged in waits for a few of them, not
 for all. And on a busy broker, they still get their share.
+
+After each turn, the broker offers its processor to other programs. On a machine with few cores, a flood of logins would
+otherwise keep the clients that run there waiting for the broker's whole time slice.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import Counter, deque
 from collections.abc import Callable
@@ -24,6 +28,10 @@ _SHARE: Final = 0.25
 """A turn serves one stranger, and more for this share of the time that others have had: a fifth of a busy broker."""
 _PAUSE: Final = 0.5
 """A stranger needs no turn if the broker has paused after the last one, for this share of the time which that took."""
+_KEPT_SECONDS: Final = 0.0005
+"""A program that keeps the processor for longer than this is busy with more than a request."""
+_NO_OFFER_FACTOR: Final = 10
+"""After that, there is no offer for this many times as long: strangers must not hand the broker's time to others."""
 
 
 class Stranger(Protocol):
@@ -53,9 +61,10 @@ class Strangers:
         self._held_bytes = 0
         self._waiting: deque[Callable[[], None]] = deque()
         self._waiting_first: deque[Callable[[], None]] = deque()
-        # These two are by perf_counter. uvloop's clock counts whole milliseconds, and a stranger takes a tenth of one.
+        # These are by perf_counter. uvloop's clock counts whole milliseconds, and a stranger takes a tenth of one.
         self._others_since: float | None = None  # since when others have had the event loop; None: no turn is due
         self._pause_ends = 0.0
+        self._next_offer = 0.0
         self._sweep: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -92,6 +101,7 @@ class Strangers:
         serve(byte_count)
         ended = time.perf_counter()
         self._pause_ends = ended + (ended - begun) * _PAUSE
+        self._offer_processor()
         return True
 
     def wait_for_turn(self, serve: Callable[[], None], *, has_begun: bool) -> None:
@@ -115,10 +125,21 @@ class Strangers:
                 if time.perf_counter() >= ends:
                     break
         finally:
+            self._offer_processor()
             self._others_since = None
             if self._waiting_first or self._waiting:
                 self._others_since = time.perf_counter()
                 self._loop.call_soon(self._take_turn)
+
+    def _offer_processor(self) -> None:
+        """Takes about a microsecond if nobody waits for it."""
+        offered = time.perf_counter()
+        if offered < self._next_offer:
+            return
+        os.sched_yield()
+        away = time.perf_counter() - offered
+        if away > _KEPT_SECONDS:
+            self._next_offer = offered + away * _NO_OFFER_FACTOR
 
     def held(self, stranger: Stranger, size: int) -> None:
         """Records how much memory the requests of one connection take now."""

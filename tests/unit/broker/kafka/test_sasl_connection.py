@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import struct
 import time
 from collections.abc import Awaitable, Callable
@@ -414,6 +415,33 @@ def test_only_a_stranger_that_comes_alone_is_served_at_once(monkeypatch: pytest.
         await asyncio.sleep(0)
         assert waiting.served_at_once(serve, 4)
         assert served == [1, 2, 4]
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("alone", [True, False])
+@pytest.mark.parametrize(("kept_seconds", "offers_expected"), [(0.0001, 100), (0.004, 3)])
+def test_the_processor_is_offered_after_each_stranger_unless_others_keep_it(
+    monkeypatch: pytest.MonkeyPatch, alone: bool, kept_seconds: float, offers_expected: int
+) -> None:
+    async def test() -> None:
+        offers, now = list[None](), [0.0]
+
+        def sched_yield() -> None:
+            now[0] += kept_seconds
+            offers.append(None)
+
+        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
+        monkeypatch.setattr(os, "sched_yield", sched_yield)
+        waiting = strangers.Strangers(per_ip_max=1)
+        for _ in range(100):
+            now[0] += 0.001
+            if alone:
+                assert waiting.served_at_once(lambda _: None, 1)
+            else:
+                waiting.wait_for_turn(lambda: None, has_begun=False)
+                await asyncio.sleep(0)
+        assert len(offers) == offers_expected
 
     asyncio.run(test())
 
