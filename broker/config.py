@@ -111,6 +111,13 @@ HEARTBEAT_MS = NodeConfigKey(
     "The time between two heartbeats to the active controller. The broker sends them more often if "
     "`broker.session.timeout.ms` of the controllers requires it.",
 )
+STALL_GRACE_MS = NodeConfigKey(
+    "broker.stall.grace.ms",
+    parse_int(minimum=0, maximum=3_600_000),
+    7_000,
+    "If the broker's work is held up, for example by a busy disk, it still tells the controllers for this long that it "
+    "is alive. After that, `broker.session.timeout.ms` runs. 0 turns this off.",
+)
 REPLICA_LAG_MS = NodeConfigKey(
     "replica.lag.time.max.ms",
     parse_int(minimum=100),
@@ -215,6 +222,7 @@ _KEYS: Final = (
     RACK,
     NUM_WORKERS,
     HEARTBEAT_MS,
+    STALL_GRACE_MS,
     REPLICA_LAG_MS,
     CONTROLLED_SHUTDOWN_MS,
     RETENTION_CHECK_MS,
@@ -269,6 +277,7 @@ class BrokerConfig:
     network: NodeNetwork  # the way to the other nodes
     rack: str | None
     heartbeat_interval_ms: int
+    stall_grace_ms: int
     replica_lag_time_max_ms: int
     controlled_shutdown_timeout_ms: int
     retention_check_interval_ms: int
@@ -371,6 +380,7 @@ class BrokerConfig:
             network=network,
             rack=values[RACK],
             heartbeat_interval_ms=values[HEARTBEAT_MS],
+            stall_grace_ms=values[STALL_GRACE_MS],
             replica_lag_time_max_ms=values[REPLICA_LAG_MS],
             controlled_shutdown_timeout_ms=values[CONTROLLED_SHUTDOWN_MS],
             retention_check_interval_ms=values[RETENTION_CHECK_MS],

@@ -56,6 +56,7 @@ from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerLifecycle, Brok
 from .membership.metadata_follower import MetadataFollower
 from .membership.producer_ids import ProducerIds
 from .membership.registration import Registration
+from .membership.stall_watch import StallWatch
 from .monitoring.broker_metrics import BrokerMetrics
 from .monitoring.remote_offsets import RemoteOffsets
 from .monitoring.security_metrics import security_families
@@ -203,6 +204,7 @@ class BrokerServer:
         self._serving = True
         self._serving_since_ms = self._clock.monotonic_ms()
         self._health.set_serving(True)
+        self._stall_watch.start()
         self._lifecycle.ready_to_unfence()
         await self._workers.wait_until_serving()
         kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
@@ -363,6 +365,14 @@ class BrokerServer:
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             on_fatal=self._fail,
             disk=lambda: self._log_manager.disk.gauge.report(config.node_id),
+        )
+        self._stall_watch = StallWatch(
+            config.node_id,
+            lambda: self._lifecycle.last_heartbeat,
+            self._controller.addresses,
+            self._clock,
+            config.network,
+            grace_ms=config.stall_grace_ms,
         )
         self._log_manager.disk.on_change = self._lifecycle.disk_changed
         self._transactions = TransactionServices(
@@ -627,6 +637,7 @@ class BrokerServer:
                 await self._for_nodes.stop(STOP_GRACE_SECONDS)
             await self._transactions.close()
         with _told_if_slow("heartbeats"):
+            self._stall_watch.stop()
             await self._lifecycle.stop()
         with _told_if_slow("logs"):
             await self._close_logs(clean)

@@ -18,10 +18,12 @@ from ..proto.controller_pb2 import (
     DescribeQuorumResponse,
     FollowMetadataRequest,
     QuorumNode,
+    ReportStallRequest,
+    ReportStallResponse,
 )
 from ..proto.controller_pb2_grpc import ControllerServicer
 from ..proto.errors import ERROR_CODE_KEY, ErrorCode
-from ..proto.identifiers import NONE_ID, NodeId
+from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
 from ..proto.metadata_pb2 import MetadataBatch
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
 from .metadata_log import snapshot_batches
@@ -121,6 +123,13 @@ class ControllerService(ControllerServicer):
             await asyncio.wait({reader})
             if not reader.cancelled() and (error := reader.exception()) is not None:
                 logger.info("broker_stream_failed error=%r", error)
+
+    async def ReportStall(
+        self, request: ReportStallRequest, context: Context[ReportStallRequest, ReportStallResponse]
+    ) -> ReportStallResponse:
+        """Extends the session of a broker whose event loop is held up."""
+        self._sessions.stall_reported(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))
+        return ReportStallResponse()
 
     async def FollowMetadata(
         self, request: FollowMetadataRequest, context: Context[FollowMetadataRequest, MetadataBatch]

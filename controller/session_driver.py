@@ -163,6 +163,11 @@ class SessionDriver:
         finally:
             stream.end()
 
+    def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
+        """A broker's heartbeats are late, but its process runs."""
+        if self._sessions.stall_reported(broker_id, broker_epoch, self._clock.monotonic_ms()):
+            logger.warning("broker_stalled broker=%d broker_epoch=%d", broker_id, broker_epoch)
+
     def closed(self, stream: SessionStream) -> None:
         """A stream ended. If it was the broker's current one, the broker has probably died."""
         self._streams.pop(stream, None)

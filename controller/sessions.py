@@ -4,9 +4,9 @@ Pure: events and the time go in, responses and proposals come out. A proposal ta
 visible in the image. Until then it is pending. There is one pending proposal per broker, and it is repeated if nothing
 comes of it.
 
-    a broker is alive       from its registration or heartbeat until `session_timeout_ms` later, or until
-                            `crash_grace_ms` after its stream broke, whichever is sooner; there is no grace if its port
-                            is closed too
+    a broker is alive       from its registration, heartbeat or report of a stall until `session_timeout_ms` later, or
+                            until `crash_grace_ms` after its stream broke, whichever is sooner; there is no grace if its
+                            port is closed too
     propose to fence it     it is unfenced and not alive, or asks to be fenced
     propose to unfence it   it is fenced and alive, does not want to be fenced or to leave, and has replayed its own
                             registration (rule 20)
@@ -87,6 +87,7 @@ class _Session:
     last_contact_ms: int
     broken_since_ms: int | None = None
     is_port_closed: bool = False  # since then
+    is_stalled: bool = False  # as it has reported since its last heartbeat
     metadata_end_offset: MetadataOffset | None = None  # None: not heard from yet
     want_shutdown: bool = False
     want_fence: bool = True  # until it says otherwise
@@ -167,6 +168,7 @@ class BrokerSessions:
         session.last_contact_ms = now_ms
         session.broken_since_ms = None
         session.is_port_closed = False
+        session.is_stalled = False
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
         session.want_fence = want_fence
@@ -184,6 +186,22 @@ class BrokerSessions:
             is_caught_up=_caught_up(broker, session),
             should_shut_down=session.want_shutdown and self._may_shut_down(self._image, broker, session),
         )
+
+    def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
+        """The broker is alive, but too busy for heartbeats. Returns True for the first report of a stall that counts.
+
+        This keeps a broker in, but never brings one back: it could not serve what it would be given.
+        """
+        session = self._sessions.get(broker_id)
+        if self._image is None or session is None or session.broker_epoch != broker_epoch:
+            return False
+        self._forgive_stall(now_ms)
+        broker = self._image.brokers[broker_id]
+        if broker.fenced or self._why_dead(broker, session, now_ms) is not None:
+            return False
+        is_first, session.is_stalled = not session.is_stalled, True
+        session.last_contact_ms = now_ms
+        return is_first
 
     def stream_broken(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> None:
         """The stream of this broker's latest heartbeat broke: its process has probably died."""

@@ -71,7 +71,7 @@ _DEFAULTS: Final = {
         "",
         "a slow follower is removed from the in-sync replicas after 10 s, and then no longer delays acks=all",
     ),
-    "broker.session.timeout.ms": ("9000", "", "if a broker hangs, others take over its partitions after 2 s"),
+    "broker.session.timeout.ms": ("9000", "", "others take over from a suspended or cut-off broker after 2 s"),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
     "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
     "group.max.size": ("no limit", "", "further members are refused"),

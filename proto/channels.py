@@ -1,7 +1,7 @@
 """Every gRPC channel, server and port of Klamm is opened here: one function for each kind of connection.
 
     client_channel       the SDK to a broker or controller
-    controller_channel   a broker to a controller
+    controller_channel   a broker to a controller; blocking_controller_channel is for its threads
     replica_channel      a follower to the leader of its partitions
     transaction_channel  a broker to another one, about transactions
     raft_channel         a controller to another one
@@ -123,6 +123,16 @@ def client_channel(
 
 def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
     return _to_node(address, network, _CONTROLLER_OPTIONS)
+
+
+def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
+    """Reads no file, and keeps the certificates that it was opened with."""
+    options = (*_CONTROLLER_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
+    if network.certificates is None:
+        return grpc.insecure_channel(network.target(address), options=options)
+    from .tls.grpc_credentials import channel_credentials
+
+    return grpc.secure_channel(network.target(address), channel_credentials(network.certificates.last_seen), options)
 
 
 def replica_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:

@@ -26,6 +26,11 @@ class ControllerStub(object):
                 request_serializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.FromString,
                 )
+        self.ReportStall = channel.unary_unary(
+                '/klamm.v1.Controller/ReportStall',
+                request_serializer=klamm_dot_proto_dot_controller__pb2.ReportStallRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_controller__pb2.ReportStallResponse.FromString,
+                )
         self.FollowMetadata = channel.unary_stream(
                 '/klamm.v1.Controller/FollowMetadata',
                 request_serializer=klamm_dot_proto_dot_controller__pb2.FollowMetadataRequest.SerializeToString,
@@ -51,6 +56,14 @@ class ControllerServicer(object):
     def BrokerSession(self, request_iterator, context):
         """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
         changes; each is answered. The stream breaking off is a sign of death, silence on it another.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReportStall(self, request, context):
+        """A broker is alive, but its event loop is held up and sends no heartbeats. The active controller extends its
+        session; the others ignore it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -83,6 +96,11 @@ def add_ControllerServicer_to_server(servicer, server):
                     servicer.BrokerSession,
                     request_deserializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.FromString,
                     response_serializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.SerializeToString,
+            ),
+            'ReportStall': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportStall,
+                    request_deserializer=klamm_dot_proto_dot_controller__pb2.ReportStallRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_controller__pb2.ReportStallResponse.SerializeToString,
             ),
             'FollowMetadata': grpc.unary_stream_rpc_method_handler(
                     servicer.FollowMetadata,
@@ -135,6 +153,23 @@ class Controller(object):
         return grpc.experimental.stream_stream(request_iterator, target, '/klamm.v1.Controller/BrokerSession',
             klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.SerializeToString,
             klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReportStall(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Controller/ReportStall',
+            klamm_dot_proto_dot_controller__pb2.ReportStallRequest.SerializeToString,
+            klamm_dot_proto_dot_controller__pb2.ReportStallResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

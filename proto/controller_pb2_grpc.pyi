@@ -39,6 +39,10 @@ class ControllerStub:
     """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
     changes; each is answered. The stream breaking off is a sign of death, silence on it another.
     """
+    ReportStall: _grpc.UnaryUnaryMultiCallable[_controller_pb2.ReportStallRequest, _controller_pb2.ReportStallResponse]
+    """A broker is alive, but its event loop is held up and sends no heartbeats. The active controller extends its
+    session; the others ignore it.
+    """
     FollowMetadata: _grpc.UnaryStreamMultiCallable[_controller_pb2.FollowMetadataRequest, _metadata_pb2.MetadataBatch]
     """The metadata log from an offset on: what is there now at once, the rest as it is committed. A snapshot
     comes first where the offset is no longer (or was never) in the log.
@@ -54,6 +58,10 @@ class ControllerAsyncStub(ControllerStub):
     BrokerSession: _aio.StreamStreamMultiCallable[_controller_pb2.BrokerHeartbeat, _controller_pb2.BrokerHeartbeatAnswer]  # type: ignore[assignment]
     """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
     changes; each is answered. The stream breaking off is a sign of death, silence on it another.
+    """
+    ReportStall: _aio.UnaryUnaryMultiCallable[_controller_pb2.ReportStallRequest, _controller_pb2.ReportStallResponse]  # type: ignore[assignment]
+    """A broker is alive, but its event loop is held up and sends no heartbeats. The active controller extends its
+    session; the others ignore it.
     """
     FollowMetadata: _aio.UnaryStreamMultiCallable[_controller_pb2.FollowMetadataRequest, _metadata_pb2.MetadataBatch]  # type: ignore[assignment]
     """The metadata log from an offset on: what is there now at once, the rest as it is committed. A snapshot
@@ -79,6 +87,16 @@ class ControllerServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_controller_pb2.BrokerHeartbeatAnswer], _abc.AsyncIterator[_controller_pb2.BrokerHeartbeatAnswer]]:
         """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
         changes; each is answered. The stream breaking off is a sign of death, silence on it another.
+        """
+
+    @_abc_1.abstractmethod
+    def ReportStall(
+        self,
+        request: _controller_pb2.ReportStallRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_controller_pb2.ReportStallResponse, _abc.Awaitable[_controller_pb2.ReportStallResponse]]:
+        """A broker is alive, but its event loop is held up and sends no heartbeats. The active controller extends its
+        session; the others ignore it.
         """
 
     @_abc_1.abstractmethod

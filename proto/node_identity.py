@@ -138,6 +138,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "/klamm.v1.Transactions/Converse": Rule(_BROKER),
     "/klamm.v1.Controller/Submit": Rule(_BROKER, _sender),
     "/klamm.v1.Controller/BrokerSession": Rule(_BROKER, _broker_id),
+    "/klamm.v1.Controller/ReportStall": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/FollowMetadata": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/DescribeQuorum": Rule(_ANY_NODE),
     "/klamm.v1.Raft/Exchange": Rule(_CONTROLLER, _sender_id),

@@ -367,11 +367,15 @@ class ControllerClient:
             if address[0] and address[1] and address not in self._links:
                 self._links[address] = ControllerLink(*address, self._network)
 
+    def addresses(self) -> list[str]:
+        """Where the known controllers are. Other threads may call this."""
+        return [link.address for link in self._links.copy().values()]
+
     def _refusals(self) -> str:
         return "".join(f"; {link.address} says: {link.refusal}" for link in self._links.values() if link.refusal)
 
     def _addresses(self) -> str:
-        return ", ".join(link.address for link in self._links.values())
+        return ", ".join(self.addresses())
 
 
 def tuple_of(address: tuple[str, int]) -> tuple[str, int]:

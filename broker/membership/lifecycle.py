@@ -20,7 +20,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from enum import Enum
-from typing import Final
+from typing import Final, NamedTuple
 
 import grpc
 import grpc.aio
@@ -64,6 +64,14 @@ class BrokerState(Enum):
     SHUTTING_DOWN = "shutting down"
 
 
+class SentHeartbeat(NamedTuple):
+    """When a heartbeat was sent, by the monotonic clock, and how soon the next one is due."""
+
+    broker_epoch: BrokerEpoch
+    sent_ms: int
+    interval_ms: int
+
+
 class BrokerLifecycle:
     """Lives on one event loop. Call `metadata_applied` for every metadata image that the broker has applied."""
 
@@ -94,6 +102,8 @@ class BrokerLifecycle:
         self._disk = disk
         self.full_brokers: frozenset[BrokerId] = frozenset()
         """Brokers whose disks are full, as the active controller has last told."""
+        self.last_heartbeat: SentHeartbeat | None = None
+        """Other threads may read this."""
         self._registration: Registration | None = None
         self._on_registered: Callable[[BrokerEpoch], Awaitable[None]] | None = None
         self._broker_epoch: BrokerEpoch | None = None
@@ -324,6 +334,7 @@ class BrokerLifecycle:
     async def _send(self, call: BrokerSessionCall, epoch: BrokerEpoch) -> None:
         while True:
             self._wake.clear()
+            sent_ms = self._clock.monotonic_ms()  # the loop may stall before it learns that the write has ended
             await call.write(
                 BrokerHeartbeat(
                     broker_id=self._id(),
@@ -334,6 +345,7 @@ class BrokerLifecycle:
                     disk=self._disk(),
                 )
             )
+            self.last_heartbeat = SentHeartbeat(epoch, sent_ms, self._interval_ms)
             try:
                 async with asyncio.timeout(self._interval_ms / 1000):
                     await self._wake.wait()

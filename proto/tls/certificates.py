@@ -132,6 +132,11 @@ class Certificates:
                 self._lock.release()
         return self._current
 
+    @property
+    def last_seen(self) -> TlsStores:
+        """Like `current`, but never looks at the files."""
+        return self._current
+
     def look(self) -> TlsStores:
         """Looks at the files at once."""
         with self._lock:

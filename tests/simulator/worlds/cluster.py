@@ -286,6 +286,7 @@ class ClusterWorld:
             "listeners": f"GRPC://{host}:{GRPC_PORT},KAFKA://{host}:{KAFKA_PORT}",
             "controller.quorum.bootstrap.servers": bootstrap,
             "log.dirs": "/simulated/broker",
+            "broker.stall.grace.ms": "0",  # it takes a real thread
             **self.broker_properties,
         }
         text = "\n".join(f"{key}={value}" for key, value in properties.items())

@@ -77,6 +77,10 @@ class Controller:
         number = self.epoch(broker) if epoch is None else BrokerEpoch(epoch)
         self.sessions.stream_broken(BrokerId(broker), number, self.now_ms)
 
+    def report_stall(self, broker: int, epoch: int | None = None) -> bool:
+        number = self.epoch(broker) if epoch is None else BrokerEpoch(epoch)
+        return self.sessions.stall_reported(BrokerId(broker), number, self.now_ms)
+
     def alive(self, broker: int) -> bool:
         return self.sessions.is_alive(BrokerId(broker), self.now_ms)
 
@@ -97,6 +101,50 @@ def test_silence_for_the_session_time_out_fences() -> None:
     assert "no heartbeat for 20" in controller.reason(controller.wait(30), 1)
     assert not controller.alive(1)
     assert controller.alive(2)
+
+
+def test_reports_of_a_stall_extend_the_session_and_only_the_first_is_news() -> None:
+    controller = Controller(cluster_of(1))
+    for _ in range(2):
+        controller.heartbeat(1)
+        for number in range(5):
+            assert controller.wait(1500) == []
+            assert controller.report_stall(1) == (number == 0)
+    assert controller.wait(1990) == []
+    assert "no heartbeat" in controller.reason(controller.wait(30), 1)
+
+
+def test_a_report_of_a_stall_counts_even_if_the_controller_has_stalled_too() -> None:
+    controller = Controller(cluster_of(1))
+    controller.heartbeat(1)
+    controller.now_ms += 3000
+    assert controller.report_stall(1)
+
+
+def test_a_report_of_a_stall_brings_no_broker_back() -> None:
+    controller = Controller(cluster_of(1))
+    controller.heartbeat(1)
+    controller.reason(controller.wait(2030), 1)
+    assert not controller.report_stall(1)
+    controller.heartbeat(1)  # crosses the fence
+    controller.cluster.fence(1)
+    controller.changed()
+    assert not controller.report_stall(1)
+    controller.wait(2000)
+    assert not controller.alive(1)
+
+
+def test_a_report_of_a_stall_mends_no_stream_and_speaks_for_no_other_process() -> None:
+    controller = Controller(cluster_of(1))
+    controller.heartbeat(1)
+    assert not controller.report_stall(1, controller.epoch(1) - 1)
+    assert not controller.report_stall(9, 1)
+    controller.break_stream(1)
+    controller.wait(200)
+    controller.report_stall(1)
+    assert controller.reason(controller.wait(60), 1) == "its stream broke"
+    controller.sessions.resigned()
+    assert not controller.report_stall(1)
 
 
 def test_a_broken_stream_fences_after_a_short_grace() -> None:

@@ -1,0 +1,105 @@
+"""Keeps a broker from being fenced while its event loop is held up for a few seconds.
+
+Any call to a busy disk can take that long, and heartbeats are sent by the same loop. Fencing the broker would move its
+leaderships, and producers without idempotence would write duplicates. Kafka's broker has a thread for its heartbeats,
+and so is never fenced for a slow disk. Here a thread speaks only when the heartbeats are late, and only for
+`broker.stall.grace.ms`: a broker whose disk hangs for good is still replaced.
+
+A process that is suspended, cut off or dead sends no reports either, and is fenced as soon as without them.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import Any, Final
+
+from ...cluster.clock import Clock
+from ...proto.channels import blocking_controller_channel
+from ...proto.controller_pb2 import ReportStallRequest
+from ...proto.controller_pb2_grpc import ControllerStub
+from ...proto.identifiers import BrokerId
+from ...proto.node_network import NodeNetwork
+from .lifecycle import SentHeartbeat
+
+_LATE_INTERVALS: Final = 1.5
+"""Reports begin this many heartbeat intervals after the last heartbeat. A session lasts at least four."""
+_PAUSE_INTERVALS: Final = 0.5
+_FIRST_LOOK_S: Final = 0.5
+_REPORT_TIMEOUT_S: Final = 2.0
+
+
+class StallWatch:
+    """The thread of one broker. While it reports, it touches no file and writes no log."""
+
+    def __init__(
+        self,
+        broker_id: BrokerId,
+        last_heartbeat: Callable[[], SentHeartbeat | None],
+        controllers: Callable[[], Sequence[str]],
+        clock: Clock,
+        network: NodeNetwork,
+        *,
+        grace_ms: int,
+    ) -> None:
+        """Both functions are called from the thread. `controllers` returns addresses. A grace of 0 needs no thread."""
+        self._broker_id = broker_id
+        self._last_heartbeat = last_heartbeat
+        self._controllers = controllers
+        self._clock = clock
+        self._network = network
+        self._grace_ms = grace_ms
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="stall-watch", daemon=True)
+
+    def start(self) -> None:
+        """Begins to watch."""
+        if self._grace_ms:
+            self._thread.start()
+
+    def stop(self) -> None:
+        """Ends the thread, without waiting for any controller."""
+        self._stopped.set()
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def _run(self) -> None:
+        if self._stopped.wait(_FIRST_LOOK_S):
+            return
+        # gRPC imports modules for its first blocking channel, and during a stall the disk may not deliver them.
+        blocking_controller_channel(self._controllers()[0], self._network).close()
+        while not self._stopped.is_set():
+            last = self._last_heartbeat()
+            if last is None:
+                self._stopped.wait(_FIRST_LOOK_S)
+            elif self._is_late(last):
+                self._report(last)
+            else:
+                self._pause(last)
+
+    def _is_late(self, last: SentHeartbeat) -> bool:
+        """True if the heartbeat after this one is late, and the grace has not run out."""
+        silent_ms = self._clock.monotonic_ms() - last.sent_ms
+        return last is self._last_heartbeat() and last.interval_ms * _LATE_INTERVALS <= silent_ms < self._grace_ms
+
+    def _pause(self, last: SentHeartbeat) -> None:
+        self._stopped.wait(last.interval_ms * _PAUSE_INTERVALS / 1000)
+
+    def _report(self, last: SentHeartbeat) -> None:
+        """Tells all controllers: if this node's own was the active one, another takes over meanwhile.
+
+        Their answers do not matter. Controllers of older versions do not know the call.
+        """
+        request = ReportStallRequest(broker_id=self._broker_id, broker_epoch=last.broker_epoch)
+        with ExitStack() as opened:
+            channels = [
+                opened.enter_context(blocking_controller_channel(address, self._network))
+                for address in self._controllers()
+            ]
+            stubs: list[Any] = [ControllerStub(channel) for channel in channels]
+            calls: list[Any] = []  # gRPC cancels a call that nobody holds
+            while self._is_late(last) and not self._stopped.is_set():
+                calls = [call for call in calls if not call.done()]
+                calls += [stub.ReportStall.future(request, timeout=_REPORT_TIMEOUT_S) for stub in stubs]
+                self._pause(last)
