@@ -116,7 +116,8 @@ STALL_GRACE_MS = NodeConfigKey(
     parse_int(minimum=0, maximum=3_600_000),
     7_000,
     "If the broker's work is held up, for example by a busy disk, it still tells the controllers for this long that it "
-    "is alive. After that, `broker.session.timeout.ms` runs. 0 turns this off.",
+    "is alive. After that, `broker.session.timeout.ms` runs. Meanwhile, writes with `acks=all` wait on every "
+    "partition that has this broker in its ISR. 0 turns this off.",
 )
 REPLICA_LAG_MS = NodeConfigKey(
     "replica.lag.time.max.ms",

@@ -100,7 +100,8 @@ SESSION_TIMEOUT_MS = NodeConfigKey(
     "broker.session.timeout.ms",
     parse_int(minimum=100, maximum=3_600_000),
     2_000,
-    "A broker that sends no heartbeat for this long is fenced: it loses its leaderships until it is back.",
+    "A broker that sends no heartbeat for this long is fenced: it loses its leaderships until it is back. "
+    "If its process runs and is only held up, its `broker.stall.grace.ms` comes first.",
 )
 CRASH_GRACE_MS = NodeConfigKey(
     "broker.crash.grace.ms",

@@ -87,7 +87,7 @@ class _Session:
     last_contact_ms: int
     broken_since_ms: int | None = None
     is_port_closed: bool = False  # since then
-    is_stalled: bool = False  # as it has reported since its last heartbeat
+    stalled_ms: int = 0  # by how much reports of a stall have extended the session since the last heartbeat
     metadata_end_offset: MetadataOffset | None = None  # None: not heard from yet
     want_shutdown: bool = False
     want_fence: bool = True  # until it says otherwise
@@ -168,7 +168,7 @@ class BrokerSessions:
         session.last_contact_ms = now_ms
         session.broken_since_ms = None
         session.is_port_closed = False
-        session.is_stalled = False
+        session.stalled_ms = 0
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
         session.want_fence = want_fence
@@ -188,9 +188,10 @@ class BrokerSessions:
         )
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
-        """The broker is alive, but too busy for heartbeats. Returns True for the first report of a stall that counts.
+        """The broker is alive, but too busy for heartbeats. This keeps it in, but never brings it back.
 
-        This keeps a broker in, but never brings one back: it could not serve what it would be given.
+        Returns True once for each stall that reaches half a session. Shorter ones are no news: a broker that is still
+        looking for the active controller reports, too.
         """
         session = self._sessions.get(broker_id)
         if self._image is None or session is None or session.broker_epoch != broker_epoch:
@@ -199,9 +200,10 @@ class BrokerSessions:
         broker = self._image.brokers[broker_id]
         if broker.fenced or self._why_dead(broker, session, now_ms) is not None:
             return False
-        is_first, session.is_stalled = not session.is_stalled, True
+        before_ms = session.stalled_ms
+        session.stalled_ms += now_ms - session.last_contact_ms
         session.last_contact_ms = now_ms
-        return is_first
+        return before_ms < self._session_timeout_ms // 2 <= session.stalled_ms
 
     def stream_broken(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> None:
         """The stream of this broker's latest heartbeat broke: its process has probably died."""

@@ -103,7 +103,7 @@ def test_silence_for_the_session_time_out_fences() -> None:
     assert controller.alive(2)
 
 
-def test_reports_of_a_stall_extend_the_session_and_only_the_first_is_news() -> None:
+def test_reports_of_a_stall_extend_the_session_and_each_stall_is_news_once() -> None:
     controller = Controller(cluster_of(1))
     for _ in range(2):
         controller.heartbeat(1)
@@ -118,7 +118,18 @@ def test_a_report_of_a_stall_counts_even_if_the_controller_has_stalled_too() -> 
     controller = Controller(cluster_of(1))
     controller.heartbeat(1)
     controller.now_ms += 3000
+    assert not controller.report_stall(1), "the controller's own stall is not the broker's"
+    controller.wait(1500)
+    controller.now_ms += 3000
     assert controller.report_stall(1)
+    assert controller.wait(1990) == []
+
+
+def test_a_broker_that_finds_a_new_controller_a_little_late_has_not_stalled() -> None:
+    controller = Controller(cluster_of(1))
+    for _ in range(3):
+        controller.wait(250)
+        assert not controller.report_stall(1)
 
 
 def test_a_report_of_a_stall_brings_no_broker_back() -> None:
@@ -129,14 +140,16 @@ def test_a_report_of_a_stall_brings_no_broker_back() -> None:
     controller.heartbeat(1)  # crosses the fence
     controller.cluster.fence(1)
     controller.changed()
+    controller.wait(1500)
     assert not controller.report_stall(1)
-    controller.wait(2000)
+    controller.wait(500)
     assert not controller.alive(1)
 
 
 def test_a_report_of_a_stall_mends_no_stream_and_speaks_for_no_other_process() -> None:
     controller = Controller(cluster_of(1))
     controller.heartbeat(1)
+    controller.wait(1000)
     assert not controller.report_stall(1, controller.epoch(1) - 1)
     assert not controller.report_stall(9, 1)
     controller.break_stream(1)
