@@ -71,6 +71,7 @@ _BEGINNINGS_OF_OTHER_ROLE: Final = {
         "auto.create.",
         "broker.heartbeat.",
         "broker.rack",
+        "broker.stall.",
         "compression.",
         "connection.",
         "connections.",

@@ -8,6 +8,7 @@ import socket
 import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -72,6 +73,7 @@ def stopped(
         names = "lifecycle transactions groups replica_manager kafka service grpc metadata metrics"
         for name in (*names.split(), "log_manager", "controller"):
             setattr(server, f"_{name}", Room(name, calls, on_call))
+        server._stall_watch = SimpleNamespace(stop=lambda: None)  # type: ignore[assignment]
         server._health = Health(())
         server._has_log = server._has_services = server._has_registered = True
         server._serving = serving
