@@ -21,6 +21,7 @@ from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
+OFFSETS_PARTITIONS = 5
 TIMEOUT_S = 40.0
 SESSION_MS = 6_000
 HEARTBEAT_MS = 200
@@ -36,7 +37,7 @@ def cluster() -> Iterator[LocalCluster]:
     with LocalCluster(
         brokers=3,
         controllers=1,
-        broker_config={"offsets.topic.num.partitions": "5"},
+        broker_config={"offsets.topic.num.partitions": str(OFFSETS_PARTITIONS)},
         controller_config=NEVER_FENCED_ALIVE,
     ) as running:
         yield running
@@ -170,12 +171,20 @@ def test_a_group_outlives_its_coordinator(cluster: LocalCluster) -> None:
         before = first.owned, second.owned
         coordinator = topic.described().coordinator.id
         cluster.kill(coordinator)
+        # An admin client that knew the old coordinator may never ask for the new one: see docs/compatibility.md.
+        wait_for(lambda: coordinator not in _coordinators(cluster), timeout_s=TIMEOUT_S)
+        wait_until_known_everywhere(cluster)
+        topic.admin = AdminClient({"bootstrap.servers": topic.servers})
         described = wait_for(lambda: _elsewhere(topic, coordinator), timeout_s=TIMEOUT_S)
         assert (described.state.name, len(described.members)) == ("STABLE", 2)
         assert (first.owned, second.owned) == before
         third = stack.enter_context(topic.consumer())
         topic.wait_shared_out(first, second, third)
         cluster.start_node(coordinator)
+
+
+def _coordinators(cluster: LocalCluster) -> set[int | None]:
+    return {cluster.leader_of("__consumer_offsets", partition) for partition in range(OFFSETS_PARTITIONS)}
 
 
 def _elsewhere(topic: Topic, coordinator: int) -> Any:
