@@ -144,7 +144,7 @@ def _encoded_topics(request: Any, context: RequestContext, image: MetadataImage)
 def _without_topics(request: Any, context: RequestContext, image: MetadataImage) -> Any:
     schema = context.schema
     alive = _brokers_to_ask(context, image)
-    listed = dict(sorted({**_just_crashed(context, image), **alive}.items())) if request.topics is not None else alive
+    listed = dict(sorted({**_just_crashed(context, image), **alive}.items())) if request.topics else alive
     asked = get(request, "include_cluster_authorized_operations", False)
     return make(
         schema.MetadataResponse,
@@ -162,12 +162,12 @@ def _without_topics(request: Any, context: RequestContext, image: MetadataImage)
 
 
 def _just_crashed(context: RequestContext, image: MetadataImage) -> dict[BrokerId, Endpoint]:
-    """Leaders that were lost within the last second. Responses still name them, as brokers without a role, unless
-    the client asks for all topics.
+    """Leaders that were lost within the last second. Responses about topics still name them, as brokers without a role.
 
     If librdkafka (2.16) hears in one response that a partition has a new leader and that the old one is gone, it often
-    forgets the new leader while it drops the old one, and asks again only up to a second later. And if it drops a
-    coordinator for which an administrator's request waits, that request runs out of time.
+    forgets the new leader while it drops the old one, and asks again only up to a second later.
+
+    Other responses must not name them: Java's admin client lists the groups of every broker, and would wait for these.
     """
     lost = context.broker.lost_leaders.recent()
     endpoints = {broker_id: endpoint_of(image.brokers.get(broker_id), context.listener) for broker_id in lost}

@@ -325,9 +325,7 @@ def test_who_names_a_topic_is_told_the_leader_once_there_is_a_new_one() -> None:
             assert [broker.node_id for broker in answer.brokers] == [1, 2, 3], "librdkafka would lose a second"
             assert answer.controller_id != leader
         answer = await handlers.ask_async("metadata", newest, topics=[])
-        assert leader in {broker.node_id for broker in answer.brokers}, "librdkafka would forget a waiting request"
-        answer = await handlers.ask_async("metadata", newest, topics=None)
-        assert leader not in {broker.node_id for broker in answer.brokers}
+        assert leader not in {broker.node_id for broker in answer.brokers}, "Java's admin client would wait for it"
         await asyncio.sleep(1)
         answer = await handlers.ask_async("metadata", newest, topics=[{"name": "led"}])
         assert leader not in {broker.node_id for broker in answer.brokers}
