@@ -61,8 +61,8 @@ MODULES = (
     "cluster/process/monitoring/metrics",
     "cluster/process/system_clock",
     "proto/kafka_types",
-    "proto/record_batch",
-    "proto/record_check",
+    "proto/records/batch",
+    "proto/records/check",
 )
 COMPILER = "mypy~=2.5.0"
 HOW = os.environ.get("KLAMM_COMPILE")

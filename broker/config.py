@@ -11,10 +11,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from ..cluster.process.complaints import Complaints
-from ..cluster.process.kafka_properties import from_kafka
 from ..cluster.process.monitoring.config import HTTP_LISTENER, MONITORING_KEYS, MonitoringConfig
-from ..cluster.process.node_config import (
+from ..cluster.security.authorization import Authorization
+from ..cluster.settings.config_errors import Complaints
+from ..cluster.settings.kafka_properties import from_kafka
+from ..cluster.settings.node_config import (
     REQUIRED,
     Address,
     ConfigDefinition,
@@ -28,14 +29,13 @@ from ..cluster.process.node_config import (
     parse_text,
     without_process_roles,
 )
-from ..cluster.process.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
-from ..cluster.process.security_keys import AUTHORIZATION_KEYS, authorization
-from ..cluster.security.authorization import Authorization
+from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
+from ..cluster.settings.security_keys import AUTHORIZATION_KEYS, authorization
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId, worker_ids
-from ..proto.node_identity import NodeRole
-from ..proto.node_network import NodeNetwork
+from ..proto.transport.node_identity import NodeRole
+from ..proto.transport.node_network import NodeNetwork
 from .groups.group_config import GROUP_KEYS, GroupConfig
 from .listeners import (
     CONNECTION_RATE_MAX,

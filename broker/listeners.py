@@ -1,8 +1,9 @@
 """The listeners of a broker: their names, their addresses, and how clients prove there who they are.
 
-GRPC is for Klamm's clients, and NODES for other brokers (`proto/node_network.py`). All others are for Kafka clients,
-and their names are free. How a listener is protected is in `listener.security.protocol.map` (KIP-103). Settings for TLS
-and SASL apply to all listeners, or to one, which counts more: `listener.name.<name in lower case>.<setting>`.
+GRPC is for Klamm's clients, and NODES for other brokers (`proto/transport/node_network.py`). All others are for Kafka
+clients, and their names are free. How a listener is protected is in `listener.security.protocol.map` (KIP-103).
+Settings for TLS and SASL apply to all listeners, or to one, which takes precedence:
+`listener.name.<name in lower case>.<setting>`.
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from ..cluster.process.kafka_properties import PROTOCOL_MAP
-from ..cluster.process.node_config import Address, ConfigDefinition, ConfigValues, NodeConfigKey, parse_int
-from ..cluster.process.node_network_keys import NODE_NETWORK_KEYS
-from ..cluster.process.tls_keys import (
+from ..cluster.settings.kafka_properties import PROTOCOL_MAP
+from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, NodeConfigKey, parse_int
+from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS
+from ..cluster.settings.tls_keys import (
     CIPHER_SUITES,
     CLIENT_AUTH,
     ENABLED_PROTOCOLS,
@@ -28,7 +29,7 @@ from ..cluster.process.tls_keys import (
 )
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
-from ..proto.node_network import NodeNetwork
+from ..proto.transport.node_network import NodeNetwork
 from .security.principal_rules import DEFAULT_RULES, PrincipalRule, parse_principal_rules
 from .security.sasl.config import SaslConfig
 from .security.sasl.keys import ENABLED_MECHANISMS, KEYS_OF_MECHANISMS, SASL_KEYS, sasl_config

@@ -29,18 +29,18 @@ from ..cluster.image import Endpoint, MetadataImage
 from ..cluster.process.file_system import FileSystem, RealFileSystem
 from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.process.monitoring.metrics import Family
-from ..cluster.process.node_config import Address
 from ..cluster.process.open_files import grpc_connections_max, node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.process.system_clock import SystemClock
+from ..cluster.settings.node_config import Address
 from ..proto import broker_pb2_grpc, replication_pb2_grpc, transactions_pb2_grpc
-from ..proto.channels import broker_server, node_server, open_node_port, open_port
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.errors import InconsistentClusterIdError, KafkaError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
-from ..proto.node_network import SocketDirectoryError
-from ..proto.shielding import shielded
-from ..proto.tls.certificates import Certificates
+from ..proto.transport.channels import broker_server, node_server, open_node_port, open_port
+from ..proto.transport.node_network import SocketDirectoryError
+from ..proto.transport.shielding import shielded
+from ..proto.transport.tls.certificates import Certificates
 from .config import BROKER_DEFINITION, BrokerConfig
 from .coordination.replica_log import ReplicaStateLogs
 from .groups.coordinator import GroupCoordinator

@@ -25,7 +25,7 @@ from typing import Any, Final, Self
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.shielding import shielded
+from ..proto.transport.shielding import shielded
 from .config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken

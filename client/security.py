@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from ..proto.errors import KafkaConfigurationError
 
 if TYPE_CHECKING:
-    from ..proto.tls.certificates import Certificates
+    from ..proto.transport.tls.certificates import Certificates
 
 FILE_VARIABLE: Final = "KLAMM_CLIENT_CONFIG"
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -70,7 +70,7 @@ class Security:
         """What TLS needs, or None without TLS. :raises KafkaConfigurationError: a file cannot be used"""
         if not self.security_protocol.endswith("SSL"):
             return None
-        from ..proto.tls.certificates import Certificates, TlsFiles
+        from ..proto.transport.tls.certificates import Certificates, TlsFiles
 
         own = (self.ssl_keyfile, self.ssl_certfile) if self.ssl_keyfile else (self.ssl_certfile,)
         return Certificates(

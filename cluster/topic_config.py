@@ -18,6 +18,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
+from ..proto.errors import ErrorCode
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH, RECORD_BATCH_BYTES_MAX
 from .config_key import (
     LONG_MAX,
@@ -512,6 +513,12 @@ def topic_name_error(name: str) -> str | None:
     if not _TOPIC_NAME.fullmatch(name):
         return f"Topic name {shown!r} is illegal, only ASCII letters, digits, '.', '_' and '-' are allowed"
     return None
+
+
+def missing_topic_error(name: str) -> ErrorCode:
+    """The error for a missing topic. An invalid name has its own error, so that no client waits for such a topic."""
+    valid = topic_name_error(name) is None
+    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if valid else ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 def collision_key(name: str) -> str:

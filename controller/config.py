@@ -8,10 +8,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from ..cluster.process.complaints import Complaints
-from ..cluster.process.kafka_properties import CONTROLLER_LISTENER, from_kafka
 from ..cluster.process.monitoring.config import MONITORING_KEYS, MonitoringConfig
-from ..cluster.process.node_config import (
+from ..cluster.security.authorization import Authorization
+from ..cluster.settings.config_errors import Complaints
+from ..cluster.settings.kafka_properties import CONTROLLER_LISTENER, from_kafka
+from ..cluster.settings.node_config import (
     REQUIRED,
     Address,
     ConfigDefinition,
@@ -26,14 +27,13 @@ from ..cluster.process.node_config import (
     parse_voters,
     without_process_roles,
 )
-from ..cluster.process.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
-from ..cluster.process.security_keys import AUTHORIZATION_KEYS, authorization
-from ..cluster.security.authorization import Authorization
+from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
+from ..cluster.settings.security_keys import AUTHORIZATION_KEYS, authorization
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, PARTITIONS_PER_TOPIC_MAX
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
-from ..proto.node_identity import NodeRole
-from ..proto.node_network import TCP, NodeNetwork
+from ..proto.transport.node_identity import NodeRole
+from ..proto.transport.node_network import TCP, NodeNetwork
 from .metadata_log import TAIL_RECORDS_MAX
 from .raft.contract import RaftConfig
 

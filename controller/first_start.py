@@ -22,12 +22,12 @@ from collections.abc import Mapping
 
 import grpc.aio
 
-from ..cluster.process.node_config import Address
-from ..proto.channels import address_of, raft_channel
+from ..cluster.settings.node_config import Address
 from ..proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ..proto.controller_pb2_grpc import ControllerStub
 from ..proto.identifiers import NodeId
-from ..proto.node_network import TCP, NodeNetwork
+from ..proto.transport.channels import address_of, raft_channel
+from ..proto.transport.node_network import TCP, NodeNetwork
 from .raft.contract import JOIN_INSTEAD, WAY_OUT, DataFolderError
 
 ANSWER_SECONDS = 3.0

@@ -25,12 +25,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..cluster.process.kafka_properties import from_kafka
-from ..cluster.process.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
-from ..cluster.process.node_network_keys import NODE_NETWORK_KEYS, node_network
+from ..cluster.settings.kafka_properties import from_kafka
+from ..cluster.settings.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
+from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
-from ..proto.node_identity import NodeRole
+from ..proto.transport.node_identity import NodeRole
 from .config import BOOTSTRAP, METADATA_LOG_DIR, NODE_ID, QUORUM_ID, VOTERS, read_properties
 from .first_start import check_is_new
 from .first_users import add_option, encode_users, parse_users

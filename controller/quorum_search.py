@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
-from ..cluster.process.node_config import Address
+from ..cluster.settings.node_config import Address
 from ..proto.identifiers import NodeId
-from ..proto.node_network import NodeNetwork
+from ..proto.transport.node_network import NodeNetwork
 from .first_start import ask
 
 PAUSE_SECONDS: Final = 1.0

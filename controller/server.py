@@ -10,17 +10,17 @@ from typing import Any, Final
 from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
 from ..cluster.process.monitoring.metrics import Family
-from ..cluster.process.node_config import Address
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.security.scram_credential import ScramCredential
+from ..cluster.settings.node_config import Address
 from ..proto import controller_pb2, raft_pb2
-from ..proto.channels import controller_server, open_node_port
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
 from ..proto.identifiers import NodeId
-from ..proto.node_network import SocketDirectoryError
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
+from ..proto.transport.channels import controller_server, open_node_port
+from ..proto.transport.node_network import SocketDirectoryError
 from .active_controller import ActiveController, TopicDefaults
 from .config import ControllerConfig
 from .crash_probe import refuses_connections

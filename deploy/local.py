@@ -23,7 +23,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from ..proto.node_network import TCP
+from ..proto.transport.node_network import TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_status import ClusterStatus, NodeStatus, cluster_status, process_status

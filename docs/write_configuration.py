@@ -13,7 +13,7 @@ from typing import Any, Final
 from klamm.broker.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
 from klamm.broker.groups.group_config import GROUP_KEYS
 from klamm.broker.log.compaction.cleaner_config import CLEANER_KEYS
-from klamm.cluster.process.node_config import REQUIRED, Address, NodeConfigKey
+from klamm.cluster.settings.node_config import REQUIRED, Address, NodeConfigKey
 from klamm.cluster.topic_config import _FIXED, CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
 

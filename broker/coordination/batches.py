@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import CorruptRecordError
 from ...proto.identifiers import Offset, ProducerEpoch, ProducerId
-from ...proto.record_batch import CONTROL_FLAG, HEADER_SIZE, LENGTH_OVERHEAD, TRANSACTIONAL_FLAG
-from ...proto.transaction_marker import TransactionMarker, read_marker
+from ...proto.records.batch import CONTROL_FLAG, HEADER_SIZE, LENGTH_OVERHEAD, TRANSACTIONAL_FLAG
+from ...proto.records.transaction_marker import TransactionMarker, read_marker
 from .effects import StateRecord
 from .replay import LogRecord, TransactionalRecord
 
 if TYPE_CHECKING:
-    from ...proto.record_batch import Buffer, RecordBatchHeader
-    from ...proto.record_codec import DecodedRecord
+    from ...proto.records.batch import Buffer, RecordBatchHeader
+    from ...proto.records.codec import DecodedRecord
 
 logger = logging.getLogger(__name__)
 
@@ -53,7 +53,7 @@ def batch_size_bytes(records: Sequence[StateRecord]) -> int:
 
 def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
     """One uncompressed record batch."""
-    from ...proto.record_codec import NO_HEADERS, build_batch, new_builder, set_producer
+    from ...proto.records.codec import NO_HEADERS, build_batch, new_builder, set_producer
 
     builder = new_builder(batch_size_bytes(records))
     for index, record in enumerate(records):
@@ -96,7 +96,7 @@ def batches_to_replay(data: Buffer, writing: set[int]) -> tuple[list[int], Offse
 @cache
 def _codec() -> tuple[Callable[[], tuple[type[Exception], ...]], Callable[[bytes], Iterator[DecodedRecord]]]:
     """An import statement for each batch would take a quarter of the time that a long log needs."""
-    from ...proto.record_codec import decode_errors, read_batch
+    from ...proto.records.codec import decode_errors, read_batch
 
     return decode_errors, read_batch
 

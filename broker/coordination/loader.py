@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import Offset
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from .replay import Replay, TransactionalReplay
 from .shard import Shard
 from .state_log import NotCoordinatingError

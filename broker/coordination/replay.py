@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from ...proto.identifiers import Offset, ProducerEpoch, ProducerId
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
-from ...proto.record_batch import parse_header
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.batch import parse_header
+from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.deadline_timer import DeadlineTimer
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition

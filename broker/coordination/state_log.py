@@ -12,7 +12,7 @@ from typing import Protocol
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.transactions.membership import ProducerTransaction
 from .batches import Producer
 from .effects import StateRecord

@@ -15,7 +15,7 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.topic_config import default_replication_factor
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
-from ...proto.shielding import shielded
+from ...proto.transport.shielding import shielded
 from .keys import partition_of
 
 logger = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
 from ..coordination.state_log import StateLog, StateLogs
@@ -27,7 +27,6 @@ from .classic.join import check_join
 from .commit_topics import CommitTopics
 from .committed_offsets import OffsetsOfGroup
 from .consumer.succession import IsConnected
-from .consumer.topics_view import ImageTopics
 from .group import Group
 from .group_config import GroupConfig
 from .group_factory import GroupFactory
@@ -52,6 +51,7 @@ from .group_request import (
     SyncRequest,
     TransactionOffsetCommitRequest,
 )
+from .modern.topics_view import ImageTopics
 from .offset_removal import OffsetRemoval
 from .offsets import ShardOffsets
 from .offsets_topic import offsets_topic_config

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
 
-from ...cluster.process.node_config import ConfigValues, NodeConfigKey, parse_int
+from ...cluster.settings.node_config import ConfigValues, NodeConfigKey, parse_int
 from ...proto.errors import KafkaConfigurationError
 
 UNIFORM_ASSIGNOR: Final = "uniform"

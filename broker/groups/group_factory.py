@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from ...cluster.clock import Clock
 from .classic.group import ClassicGroup
 from .consumer.group import ConsumerGroup
-from .consumer.heartbeat_pace import HeartbeatPace
 from .consumer.succession import IsConnected
-from .consumer.topics_view import TopicsView
 from .group_config import GroupConfig
+from .modern.heartbeat_pace import HeartbeatPace
+from .modern.topics_view import TopicsView
 
 
 def new_member_id(name: str) -> str:

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from ...proto.kafka_types import WireError
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
 from .classic.group import ClassicGroup
 from .committed_offsets import CommittedOffsets

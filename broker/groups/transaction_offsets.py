@@ -11,7 +11,7 @@ import logging
 from typing import Final
 
 from ...proto.errors import ErrorCode
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.append_errors import error_of_append
 from ..coordination.batches import Producer
 from .group_request import OffsetCommitAnswer, TransactionOffsetCommitRequest

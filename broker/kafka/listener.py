@@ -134,7 +134,7 @@ def _tls_context(config: ListenerConfig) -> Callable[[], ssl.SSLContext] | None:
     tls = config.security.tls
     if tls is None:
         return None
-    from ...proto.tls.ssl_contexts import ServerContexts
+    from ...proto.transport.tls.ssl_contexts import ServerContexts
 
     return ServerContexts(tls.open(), tls.client_auth, tls.configure).newest
 

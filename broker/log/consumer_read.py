@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from ...proto.identifiers import Offset
-from ...proto.record_batch import HEADER_SIZE, LENGTH_OVERHEAD, Buffer, batches
+from ...proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, Buffer, batches
 from .partition_log import PartitionLog
 
 SKIPPED_READS_MAX: Final = 100

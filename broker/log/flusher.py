@@ -12,7 +12,7 @@ from collections.abc import Callable
 from ...cluster.process.file_system import sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from ...proto.shielding import shielded
+from ...proto.transport.shielding import shielded
 from .aborted_transactions import AbortedTransactions
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .errors import DescriptorsExhaustedError, lacks_descriptors

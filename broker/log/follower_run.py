@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ...proto.errors import CorruptRecordError
-from ...proto.record_batch import RecordBatchHeader, check_batch
+from ...proto.records.batch import RecordBatchHeader, check_batch
 
 
 class LogEnd(NamedTuple):

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from ...proto.identifiers import Offset, TopicPartition
-from ...proto.record_batch import Buffer
+from ...proto.records.batch import Buffer
 from .epoch_cache import EpochCache
 from .errors import CorruptFileError, DamagedBatchError, LogCorruptError
 from .offset_gaps import OffsetGaps

@@ -19,7 +19,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...cluster.process.file_system import FileSystem, read_file, write_file_atomically
-from ...proto.record_batch import RecordBatchHeader
+from ...proto.records.batch import RecordBatchHeader
 
 OFFSET_GAPS: Final = "offset-gaps"
 _ANYWHERE: Final = 2**63 - 1

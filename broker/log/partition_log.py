@@ -26,7 +26,7 @@ from ...proto.errors import (
     RecordListTooLargeError,
 )
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId
-from ...proto.record_batch import (
+from ...proto.records.batch import (
     CONTROL_FLAG,
     Buffer,
     RecordBatchHeader,
@@ -34,7 +34,7 @@ from ...proto.record_batch import (
     set_log_append_time,
     set_offset_and_epoch,
 )
-from ...proto.transaction_marker import TransactionMarker, encode_marker, read_marker
+from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
 from .errors import CorruptFileError, LogCorruptError
 from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers

@@ -16,8 +16,8 @@ from typing import Final
 
 from ...cluster.process.file_system import FileSystem, lacks_room, read_file, remove_if_present, write_all
 from ...proto.identifiers import Offset
-from ...proto.record_batch import RecordBatchHeader
-from ...proto.transaction_marker import MARKER_BYTES_MAX, read_marker
+from ...proto.records.batch import RecordBatchHeader
+from ...proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
 from .errors import CorruptFileError
 from .offset_gaps import lacks_records
 from .open_transactions import AbortMarker

@@ -52,8 +52,8 @@ from ...proto.errors import (
     TransactionCoordinatorFencedError,
 )
 from ...proto.identifiers import Offset, ProducerEpoch, ProducerId
-from ...proto.record_batch import TRANSACTIONAL_FLAG, RecordBatchHeader
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader
+from ...proto.records.transaction_marker import TransactionMarker
 from .open_transactions import AbortMarker, OpenTransactions
 from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, decode_snapshot, encode_snapshot
 from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for those who show it

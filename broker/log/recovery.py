@@ -21,7 +21,7 @@ from functools import partial
 from ...cluster.process.file_system import FileSystem, lacks_room, remove_if_present, sync_file
 from ...proto.errors import CorruptRecordError, KafkaError
 from ...proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition
-from ...proto.record_batch import HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
+from ...proto.records.batch import HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
 from .aborted_transactions import AbortedTransactions
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, write_topic_id
 from .epoch_cache import EpochCache, EpochEntry

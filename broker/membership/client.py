@@ -20,13 +20,13 @@ import grpc
 import grpc.aio
 
 from ...cluster.clock import Clock
-from ...proto.channels import address_of, controller_channel
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
 from ...proto.identifiers import ControllerEpoch, NodeId
-from ...proto.node_network import TCP, NodeNetwork
+from ...proto.transport.channels import address_of, controller_channel
+from ...proto.transport.node_network import TCP, NodeNetwork
 
 if TYPE_CHECKING:
     from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers

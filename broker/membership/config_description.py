@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.image import MetadataImage
-from ...cluster.process.node_config import Address, ConfigDefinition, ConfigValues
+from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     TOPIC_CONFIG_KEYS,

@@ -23,11 +23,11 @@ import grpc
 import grpc.aio
 
 from ...cluster.image import Endpoint, MetadataImage
-from ...proto.channels import replica_channel
 from ...proto.identifiers import BrokerId
-from ...proto.node_network import NodeNetwork
 from ...proto.replication_pb2 import HighWatermarksRequest
 from ...proto.replication_pb2_grpc import ReplicationStub
+from ...proto.transport.channels import replica_channel
+from ...proto.transport.node_network import NodeNetwork
 
 logger = logging.getLogger(__name__)
 

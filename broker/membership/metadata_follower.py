@@ -20,11 +20,11 @@ import grpc
 import grpc.aio
 
 from ...cluster.image import MetadataImage
-from ...proto.channels import error_number
 from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch
+from ...proto.transport.channels import error_number
 from .client import ActiveController, ControllerClient, ControllerReplacedError, end, jittered
 
 logger = logging.getLogger(__name__)

@@ -16,11 +16,11 @@ from contextlib import ExitStack
 from typing import Any, Final
 
 from ...cluster.clock import Clock
-from ...proto.channels import blocking_controller_channel
 from ...proto.controller_pb2 import ReportStallRequest
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.identifiers import BrokerId
-from ...proto.node_network import NodeNetwork
+from ...proto.transport.channels import blocking_controller_channel
+from ...proto.transport.node_network import NodeNetwork
 from .lifecycle import SentHeartbeat
 
 _LATE_INTERVALS: Final = 1.5

@@ -15,11 +15,11 @@ from typing import Any, Final
 import grpc.aio
 
 from ...cluster.image import MetadataImage
-from ...proto.channels import replica_channel
 from ...proto.identifiers import BrokerId, Offset, TopicPartition
-from ...proto.node_network import NodeNetwork
 from ...proto.replication_pb2 import HighWatermarksRequest
 from ...proto.replication_pb2_grpc import ReplicationStub
+from ...proto.transport.channels import replica_channel
+from ...proto.transport.node_network import NodeNetwork
 
 logger = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH
-from ...proto.record_batch import HEADER_SIZE, parse_header
+from ...proto.records.batch import HEADER_SIZE, parse_header
 from .partition_request import PartitionProduce, ProduceOutcome, refusal
 from .refused_batches import RefusedBatches
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset
-from ...proto.record_batch import Buffer, parse_header
+from ...proto.records.batch import Buffer, parse_header
 from ..log.consumer_read import read_for_consumer
 from .deadline_timer import DeadlineTimer
 from .partition_request import Fetch, FetchOutcome, PartitionFetch, end_of

@@ -17,8 +17,8 @@ from ...cluster.clock import Clock
 from ...cluster.topic_config import INTERNAL_TOPICS, TopicConfig
 from ...proto.errors import ErrorCode, InvalidTimestampError, KafkaError, MessageSizeTooLargeError
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicIdPartition
-from ...proto.record_batch import CONTROL_FLAG, TRANSACTIONAL_FLAG, Buffer, RecordBatchHeader, check_produced_batch
-from ...proto.transaction_marker import MARKER_BYTES, TransactionMarker
+from ...proto.records.batch import CONTROL_FLAG, TRANSACTIONAL_FLAG, Buffer, RecordBatchHeader, check_produced_batch
+from ...proto.records.transaction_marker import MARKER_BYTES, TransactionMarker
 from .batches.batch_preparation import prepare
 from .batches.in_line_preparation import prepare_in_line
 from .batches.prepared_batch import PreparedBatch, UnpreparedBatch, needs_preparation

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
-from ...proto.record_batch import Buffer, batches
+from ...proto.records.batch import Buffer, batches
 from .batches.record_validation import InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from ...proto.errors import (
     TransactionalIdAuthorizationFailedError,
 )
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from .batches.prepared_batch import IN_LINE_BYTES_MAX, PreparedBatch, UnpreparedBatch
 from .client_workarounds import ClientWorkarounds
 from .deadline_timer import DeadlineTimer

@@ -19,8 +19,9 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 from ..access.client import Client
 from ..membership.commands import AdminCommands, ControllerChannel
+from ..membership.reassignments import list_reassignments
 from .clients import ServedParts
-from .description import describe_broker, list_reassignments
+from .description import describe_broker
 from .errors import Context, abort, abort_without, check_count
 
 __all__ = ["AdminCalls", "AdminCommands", "ControllerChannel"]

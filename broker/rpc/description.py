@@ -1,4 +1,4 @@
-"""Describes brokers, topics and reassignments for gRPC clients, from the metadata image alone. Pure.
+"""Describes brokers and topics for gRPC clients, from the metadata image alone. Pure.
 
 A description may be older than the controllers' state, by the records that this broker has not replayed yet. Clients
 can tell by the epochs.
@@ -6,10 +6,8 @@ can tell by the epochs.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
-from ...cluster.topic_config import is_internal_topic, topic_name_error
+from ...cluster.topic_config import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2
 from ...proto.controller_pb2 import BrokerDisk
 from ...proto.errors import ErrorCode
@@ -63,12 +61,6 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
     )
 
 
-def missing_topic_error(name: str) -> ErrorCode:
-    """The error for a missing topic. An invalid name has its own error, so that no client waits for such a topic."""
-    valid = topic_name_error(name) is None
-    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if valid else ErrorCode.INVALID_TOPIC_EXCEPTION
-
-
 def describe_missing_topic(name: str) -> broker_pb2.TopicDescription:
     """The description of a missing topic, which consists of an error."""
     return broker_pb2.TopicDescription(name=name, error_code=missing_topic_error(name))
@@ -101,26 +93,6 @@ def leader_hint(image: MetadataImage, topic: str, partition: int) -> broker_pb2.
     if endpoint is not None:
         hint.host, hint.port = endpoint.host, endpoint.port
     return hint
-
-
-def list_reassignments(
-    image: MetadataImage, wanted: Iterable[tuple[str, int]] | None
-) -> list[broker_pb2.OngoingReassignment]:
-    """The ongoing reassignments (KIP-455) of the `wanted` partitions, or of all if that is None."""
-    chosen = None if wanted is None else set(wanted)
-    return [
-        broker_pb2.OngoingReassignment(
-            topic=name,
-            partition=partition.partition,
-            replicas=partition.replicas,
-            adding_replicas=partition.adding_replicas,
-            removing_replicas=partition.removing_replicas,
-        )
-        for name, topic in sorted(image.topics.items())
-        for partition in topic.partitions
-        if (partition.adding_replicas or partition.removing_replicas)
-        and (chosen is None or (name, partition.partition) in chosen)
-    ]
 
 
 def _is_alive(image: MetadataImage, broker_id: BrokerId) -> bool:

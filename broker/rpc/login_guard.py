@@ -14,9 +14,9 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from ...proto.channels import CLIENT_CALLS_MAX
-from ...proto.ended_calls import end_call, read, read_single, unread
-from ...proto.node_identity import HEALTH_CHECK
+from ...proto.transport.channels import CLIENT_CALLS_MAX
+from ...proto.transport.ended_calls import end_call, read, read_single, unread
+from ...proto.transport.node_identity import HEALTH_CHECK
 from ..security.sasl.exchange import LoginError
 from .errors import Context
 from .logins import GrpcLogins

@@ -21,10 +21,10 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.acls import normal_host
 from ...proto import broker_pb2
-from ...proto.ended_calls import end_call
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER
-from ...proto.login_metadata import LoginMessage
+from ...proto.transport.ended_calls import end_call
+from ...proto.transport.login_metadata import LoginMessage
 from ..listeners import ListenerSecurity
 from ..security.cluster_secret import ClusterSecret, Submit
 from ..security.identity import ClientIdentity, identify

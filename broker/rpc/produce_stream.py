@@ -12,8 +12,8 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 from ...proto import broker_pb2
-from ...proto.ended_calls import read
 from ...proto.errors import ErrorCode
+from ...proto.transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError
 

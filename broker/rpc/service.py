@@ -26,8 +26,8 @@ from ...proto.identifiers import (
     TopicPartition,
     told_topic_id,
 )
-from ...proto.login_metadata import STREAM_ACCEPTED
-from ...proto.record_batch import HEADER_SIZE, Buffer, parse_header
+from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header
+from ...proto.transport.login_metadata import STREAM_ACCEPTED
 from ..access.partitions import ClientPartitions
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
@@ -46,7 +46,6 @@ from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
-from .answer_budget import AnswerBudget
 from .clients import ServedParts
 from .description import leader_hint
 from .errors import Context, abort, check_count
@@ -54,6 +53,7 @@ from .groups import GroupCalls
 from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
 from .produce_stream import ProduceStream
+from .response_budget import AnswerBudget
 from .security import SecurityCalls
 from .throttling import ClientThrottle, while_logged_in
 from .transactions import TransactionCalls

@@ -15,10 +15,10 @@ from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.command_pb2 import TopicPartitionReference
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import NONE_ID, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..access.partitions import ClientPartitions
 from ..access.transactions import ClientTransactions
-from ..groups.consumer.topic_regex import InvalidTopicRegexError, TopicRegex
+from ..groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex
 from ..membership.producer_ids import PRODUCER_EPOCH_MAX, ProducerIds
 from ..replication.partition_request import LATEST_TIMESTAMP
 from ..security.sasl.exchange import LoginError

@@ -18,7 +18,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ...cluster.process.node_config import ConfigValues, NodeConfigKey, parse_int
+from ...cluster.settings.node_config import ConfigValues, NodeConfigKey, parse_int
 from ...proto.errors import KafkaConfigurationError
 
 _INT_MAX: Final = 2**31 - 1

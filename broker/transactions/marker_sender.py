@@ -31,7 +31,7 @@ from typing import Final, NamedTuple
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.transactions.membership import AddedPartition
 from .marker_writer import EndedTransaction, MarkerWriter
 from .peers import Peers

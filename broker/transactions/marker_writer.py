@@ -20,7 +20,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId, TopicPartition
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.transactions.membership import AddedPartition
 from .requests import TransactionPartition
 

@@ -14,11 +14,9 @@ import grpc
 import grpc.aio
 
 from ...cluster.image import MetadataImage
-from ...proto.channels import transaction_channel
 from ...proto.command_pb2 import TopicPartitionReference
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch
-from ...proto.node_network import TCP, NodeNetwork
 from ...proto.transactions_pb2 import (
     AddedPartitions,
     CheckPartitionsRequest,
@@ -28,6 +26,8 @@ from ...proto.transactions_pb2 import (
     WriteMarkersRequest,
 )
 from ...proto.transactions_pb2_grpc import TransactionsStub
+from ...proto.transport.channels import transaction_channel
+from ...proto.transport.node_network import TCP, NodeNetwork
 from ..replication.transactions.membership import AddedPartition, MembershipQuestion
 from .conversation import Conversation, NotServedError, UnheardError
 from .marker_writer import EndedTransaction

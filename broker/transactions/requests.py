@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, ProducerEpoch, ProducerId, TopicId
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.client_connection import ClientConnection
 from ..replication.transactions.membership import AddedPartition
 

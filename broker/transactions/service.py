@@ -21,7 +21,7 @@ from ...proto.identifiers import (
     TopicPartition,
     told_topic_id,
 )
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ...proto.transactions_pb2 import (
     AddedPartitions,
     CheckPartitionsRequest,

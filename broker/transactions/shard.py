@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
-from ...proto.transaction_marker import TransactionMarker
+from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.shard import Entry, Shard, ShardContext
 from ..coordination.state_log import StateLog
 from ..replication.transactions.membership import AddedPartition

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.node_config import Address, NodeConfigKey, parse_int
+from ...cluster.settings.node_config import Address, NodeConfigKey, parse_int
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
-from ...proto.node_identity import NodeName, NodeRole, node_names
-from ...proto.node_network import NodeNetwork
+from ...proto.transport.node_identity import NodeName, NodeRole, node_names
+from ...proto.transport.node_network import NodeNetwork
 
 _PORT_MAX: Final = 65_535
 

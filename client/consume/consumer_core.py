@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple, Self
 
-from ...proto import record_codec
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -19,7 +18,8 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ...proto.record_batch import RecordBatchHeader
+from ...proto.records import codec as record_codec
+from ...proto.records.batch import RecordBatchHeader
 from ..config import ConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient

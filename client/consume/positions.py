@@ -17,7 +17,7 @@ from uuid import UUID
 
 from ...proto.errors import CorruptRecordError, KafkaError
 from ...proto.identifiers import TopicPartition
-from ...proto.record_batch import LOG_APPEND_TIME_FLAG, RecordBatchHeader, batches
+from ...proto.records.batch import LOG_APPEND_TIME_FLAG, RecordBatchHeader, batches
 from ..structs import ConsumerRecord
 from .aborted_batches import AbortedBatches
 

@@ -23,7 +23,7 @@ from ...proto.errors import (
     SaslAuthenticationFailedError,
     UnsupportedSaslMechanismError,
 )
-from ...proto.shielding import shielded
+from ...proto.transport.shielding import shielded
 from ..config import CommonConfig
 from ..structs import BrokerAddress
 from .backoff import Backoff

@@ -24,7 +24,7 @@ from ...proto.errors import (
     RequestTimedOutError,
     error_for,
 )
-from ...proto.shielding import shielded
+from ...proto.transport.shielding import shielded
 from ..structs import BrokerAddress
 from .backoff import Backoff
 from .cluster_client import ClusterClient

@@ -12,9 +12,9 @@ import grpc
 import grpc.aio
 
 from ...proto.broker_pb2 import LoginRequest, LoginResponse
-from ...proto.channels import error_number
 from ...proto.errors import ErrorCode, RequestTimedOutError, SaslAuthenticationFailedError
-from ...proto.login_metadata import LoginMessage
+from ...proto.transport.channels import error_number
+from ...proto.transport.login_metadata import LoginMessage
 from ..security import OAUTHBEARER, Security
 from .scram import ScramLogin
 

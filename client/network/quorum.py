@@ -24,9 +24,9 @@ def describe_quorum(address: str, timeout_ms: float = 2000) -> QuorumInfo:
 
 async def describe_quorum_async(address: str, timeout_ms: float = 2000) -> QuorumInfo:
     """Like `describe_quorum`, on the running event loop."""
-    from ...proto.channels import client_channel
     from ...proto.controller_pb2 import DescribeQuorumRequest
     from ...proto.controller_pb2_grpc import ControllerStub
+    from ...proto.transport.channels import client_channel
     from .transport import call
 
     async with client_channel(address) as channel:

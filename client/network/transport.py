@@ -23,7 +23,6 @@ import grpc.aio
 
 from ...proto.broker_pb2 import DESCRIPTOR, ProduceResponse
 from ...proto.broker_pb2_grpc import BrokerStub
-from ...proto.channels import client_channel, error_number
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -35,6 +34,7 @@ from ...proto.errors import (
     UnsupportedVersionError,
     error_for,
 )
+from ...proto.transport.channels import client_channel, error_number
 from ..security import Security
 from ..structs import BrokerAddress
 from .login import ClientLogin, LoggedInStub

@@ -15,7 +15,7 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from ...proto.identifiers import TopicPartition
-from ...proto.record_batch import HEADER_SIZE, parse_header
+from ...proto.records.batch import HEADER_SIZE, parse_header
 from .flush import Flush
 from .partition_queue import SERIAL_SPAN, PartitionQueue
 from .producer_batch import ProducerBatch

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...proto.record_codec import new_builder, read_batch
+from ...proto.records.codec import new_builder, read_batch
 from .producer_batch import ProducerBatch
 
 

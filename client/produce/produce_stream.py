@@ -28,7 +28,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
-from ...proto.login_metadata import STREAM_ACCEPTED
+from ...proto.transport.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call

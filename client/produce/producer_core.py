@@ -13,7 +13,6 @@ from itertools import chain
 from operator import index as as_integer
 from typing import Any, TypeVar
 
-from ...proto import record_codec
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -23,8 +22,9 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ...proto.record_batch import HEADER_SIZE
-from ...proto.record_codec import NO_HEADERS, RECORD_OVERHEAD_MAX
+from ...proto.records import codec as record_codec
+from ...proto.records.batch import HEADER_SIZE
+from ...proto.records.codec import NO_HEADERS, RECORD_OVERHEAD_MAX
 from ..config import ProducerConfig, as_bytes
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient

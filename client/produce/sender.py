@@ -15,11 +15,11 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from ...proto import record_codec
 from ...proto.broker_pb2 import PartitionProduceRequest, PartitionProduceResponse, ProduceRequest
 from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NetworkError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX
-from ...proto.record_batch import HEADER_SIZE
+from ...proto.records import codec as record_codec
+from ...proto.records.batch import HEADER_SIZE
 from ..config import ProducerConfig
 from ..network.backoff import Backoff, wait_after_ms
 from ..network.cluster_client import ClusterClient

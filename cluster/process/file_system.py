@@ -16,7 +16,7 @@ import sys
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
-from ...proto.record_batch import Buffer
+from ...proto.records.batch import Buffer
 
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _SET_FILE_LOCK: Final = 37

@@ -24,9 +24,9 @@ from typing import Any, Final, Protocol, TypeVar
 
 from ... import __version__
 from ...proto.errors import KafkaConfigurationError
-from ...proto.local_sockets import close_connections_to_nodes
-from ...proto.node_network import NodeNetwork
-from ...proto.tls.certificates import look_at_all, watch_all
+from ...proto.transport.local_sockets import close_connections_to_nodes
+from ...proto.transport.node_network import NodeNetwork
+from ...proto.transport.tls.certificates import look_at_all, watch_all
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, tell_starter
 from .monitoring.config import MonitoringConfig

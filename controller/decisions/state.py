@@ -24,7 +24,6 @@ from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord, Remembered
 from ..raft.contract import WAY_OUT, StateError
 from .activation import decide_allocate_producer_ids, decide_become_controller
 from .alter_partition import decide_alter_partition
-from .answers import RememberedAnswers
 from .brokers import (
     decide_controlled_shutdown,
     decide_fence_brokers,
@@ -40,6 +39,7 @@ from .features import decide_update_features
 from .limits import COMMAND_BYTES_MAX, REQUEST_ID_LENGTH_MAX
 from .partitions import decide_create_partitions
 from .reassignment import decide_alter_partition_reassignments
+from .remembered_responses import RememberedAnswers
 from .replica_failed import decide_replica_failed
 from .result import ControllerResult, refused
 from .security import (

@@ -17,11 +17,11 @@ from typing import Any, Final
 import grpc
 from grpc import aio
 
-from ...proto.channels import address_of, raft_channel
 from ...proto.identifiers import NodeId
-from ...proto.node_network import TCP, NodeNetwork
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
+from ...proto.transport.channels import address_of, raft_channel
+from ...proto.transport.node_network import TCP, NodeNetwork
 from .contract import JOIN_INSTEAD
 
 logger = logging.getLogger(__name__)

@@ -1,1 +1,1 @@
-"""The `klamm` command for clusters and nodes."""
+"""The `klamm` command."""

@@ -15,9 +15,6 @@ from typing import Annotated
 import typer
 
 from ... import __version__
-from ...client.cli.app import register
-from ...client.cli.commands import CommandLineError, Commands
-from ...client.cli.output import client_errors, describe_os_error, say
 from ...client.security import FILE_VARIABLE
 from ..machine.client_settings import settings_path
 from ..machine.errors import ClusterStateError, DeployError, PortInUseError
@@ -26,7 +23,10 @@ from ..machine.node_process import ProcessState
 from ..machine.removal import check_no_nodes, removable_folders, remove
 from ..machine.security_files import ADMIN
 from ..machine.standing_cluster import StandingCluster, exists, lock
+from ..terminal.output import client_errors, describe_os_error, say
 from .certs import certs_app
+from .client_commands import register
+from .commands import CommandLineError, Commands
 from .console import console
 from .nodes import FOLDER, Folder, node_commands, option_for
 from .signals import ended_like_ctrl_c
@@ -118,7 +118,7 @@ def up(
     folder: Folder = FOLDER,
 ) -> None:
     """Start a cluster in the background. If this folder has a stopped one, start that again."""
-    from ..tables import print_nodes, shown_path
+    from ..terminal.tables import print_nodes, shown_path
 
     if controllers not in (None, 1, 3, 5):
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")

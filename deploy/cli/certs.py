@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ...client.cli.commands import Commands
-from ...client.cli.output import client_errors
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
-from ...proto.node_identity import CLUSTER_NAME, NodeName, NodeRole
+from ...proto.transport.node_identity import CLUSTER_NAME, NodeName, NodeRole
+from ..terminal.output import client_errors
+from .commands import Commands
 
 if TYPE_CHECKING:
-    from ...proto.tls.authority import CertificateAuthority
+    from ...proto.transport.tls.authority import CertificateAuthority
 
 _AUTHORITY_KEY: Final = "ca-key.pem"
 _AUTHORITY: Final = "ca.pem"
@@ -47,7 +47,7 @@ def create_authority(
 
     Its certificate goes to every node. Its key issues certificates: keep it in a safe place.
     """
-    from ...proto.tls.authority import CertificateAuthority
+    from ...proto.transport.tls.authority import CertificateAuthority
 
     with client_errors():
         if not CLUSTER_NAME.fullmatch(cluster) or len(cluster) > 60:
@@ -116,7 +116,7 @@ def create_client(
         path = out or folder / f"client-{name}.pem"
         key_store = authority.issue(name, days=days)
         _write_new(path, key_store)
-        from ...proto.tls.pem import read_key_store
+        from ...proto.transport.tls.pem import read_key_store
 
         subject = read_key_store(key_store, None, time.time()).names.subject
     print(f"Created {path}, valid until {_day(time.time() + days * 86_400)}.")
@@ -126,7 +126,7 @@ def create_client(
 @certs_app.command("show")
 def show(file: Annotated[Path, typer.Argument(help="A PEM file.")]) -> None:
     """Show the names in certificates, and until when they are valid."""
-    from ...proto.tls.pem import read_certificates
+    from ...proto.transport.tls.pem import read_certificates
 
     with client_errors():
         try:
@@ -143,7 +143,7 @@ def show(file: Annotated[Path, typer.Argument(help="A PEM file.")]) -> None:
 
 
 def _authority(folder: Path) -> CertificateAuthority:
-    from ...proto.tls.authority import CertificateAuthority
+    from ...proto.transport.tls.authority import CertificateAuthority
 
     path = folder / _AUTHORITY_KEY
     try:

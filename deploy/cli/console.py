@@ -10,10 +10,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from ...client.cli.output import BootstrapServers, client_errors, reachable_servers
 from ...client.security import FILE_VARIABLE
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import exists
+from ..terminal.output import BootstrapServers, client_errors, reachable_servers
 from .nodes import FOLDER
 
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")

@@ -11,14 +11,14 @@ from typing import Annotated, Final
 
 import typer
 
-from ...client.cli.app import brokers
-from ...client.cli.commands import Commands
-from ...client.cli.controllers_app import add_controller, list_controllers, remove_controller
-from ...client.cli.node_names import parse_node
-from ...client.cli.output import say
-from ...client.cli.partitions_app import drain_broker, maintenance, may_stop, replace_broker, unregister_broker
 from ..machine.layout import BROKER, CONTROLLER, NodeSpec, Role
 from ..machine.standing_cluster import StandingCluster, lock
+from ..terminal.output import say
+from .client_commands import brokers
+from .commands import Commands
+from .controllers_app import add_controller, list_controllers, remove_controller
+from .node_names import parse_node
+from .partitions_app import drain_broker, maintenance, may_stop, replace_broker, unregister_broker
 
 
 def _no_file(folder: Path) -> Path:

@@ -11,11 +11,11 @@ from typing import Annotated, Final
 
 import typer
 
-from ...client.cli.output import Json, Servers, client_errors, reachable_servers, say
 from ...proto.errors import NodeNotReadyError
 from ..machine.cluster_status import ClusterStatus
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..terminal.output import Json, Servers, client_errors, reachable_servers, say
 from .nodes import FOLDER, Folder
 
 POLL_SECONDS: Final = 0.5
@@ -82,7 +82,7 @@ def _wait(ask: Callable[[], ClusterStatus], deadline: float) -> ClusterStatus:
 
 def _show(found: ClusterStatus, as_json: bool) -> None:
     """Prints the state. :raises DeployError: not all is well"""
-    from ..tables import print_status
+    from ..terminal.tables import print_status
 
     if as_json:
         print(json.dumps(found.to_json(), indent=2))

@@ -18,7 +18,7 @@ from ..machine.node_process import ProcessState
 from ..machine.ports import PortReservation
 from ..machine.security_files import ADMIN, APP
 from ..machine.standing_cluster import ClusterPlan, StandingCluster
-from ..tables import shown_path
+from ..terminal.tables import shown_path
 
 _DEFAULT: Final = ClusterPlan()
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from ...proto.errors import CorruptRecordError
-from ...proto.record_batch import RecordBatchHeader, batches
+from ...proto.records.batch import RecordBatchHeader, batches
 
 BreachKind = Literal["lost", "moved", "doubled", "altered", "reordered", "gap", "unread", "differing"]
 

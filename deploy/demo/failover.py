@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from ...client import Admin, NewTopic
-from ...client.cli.output import print_table, say
 from ..local import LocalCluster
 from ..machine.errors import WaitTimeoutError
+from ..terminal.output import print_table, say
 from .check import SentRecord
 from .faults import FaultOutcome, FaultScript
 from .load import AckLedger, LoadConsumer, LoadProducer, read_body

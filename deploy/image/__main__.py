@@ -33,7 +33,7 @@ from ...controller.config import ControllerConfig
 from ...controller.first_users import parse_users
 from ...controller.raft.contract import DataFolderError
 from ...proto.errors import KafkaConfigurationError
-from ...proto.node_network import make_private
+from ...proto.transport.node_network import make_private
 from ..node.__main__ import run_node
 from ..node.config import CombinedConfig
 from .environment import RUN_FOLDER, NodeSettings, node_settings

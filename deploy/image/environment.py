@@ -8,7 +8,7 @@ Without any setting the result is a whole cluster of one node. What a container 
 added: listeners on all interfaces, and for each of them an address that clients can use.
 
 The names that Klamm does not share with Kafka are translated later, as in every `server.properties`
-(cluster/process/kafka_properties.py). Here are only those that exist in images alone.
+(cluster/settings/kafka_properties.py). Here are only those that exist in images alone.
 
 Pure: a mapping in, a text out.
 """
@@ -20,10 +20,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from ...cluster.process.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP
-from ...cluster.process.node_config import parse_properties
-from ...cluster.process.node_network_keys import NODE_NETWORK_KEYS, SOCKET_DIR
-from ...cluster.process.unknown_keys import belongs_to_other_role
+from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP
+from ...cluster.settings.node_config import parse_properties
+from ...cluster.settings.node_network_keys import NODE_NETWORK_KEYS, SOCKET_DIR
+from ...cluster.settings.unknown_keys import belongs_to_other_role
 from ...controller.config import QUORUM_ID, VOTERS
 from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
 

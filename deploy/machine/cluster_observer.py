@@ -22,10 +22,10 @@ from ...proto.broker_pb2 import (
     TopicDescription,
 )
 from ...proto.broker_pb2_grpc import BrokerStub
-from ...proto.channels import observer_channel
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
-from ...proto.node_network import TCP
+from ...proto.transport.channels import observer_channel
+from ...proto.transport.node_network import TCP
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 
 CALL_SECONDS: Final = 2.0

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
-from ...proto.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
+from ...proto.transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
 from .errors import ClusterStateError
 

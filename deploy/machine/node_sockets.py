@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...proto.node_network import NodeNetwork, SocketDirectoryError, make_private
+from ...proto.transport.node_network import NodeNetwork, SocketDirectoryError, make_private
 from .errors import ClusterStateError, NodeStateError
 from .layout import ClusterLayout, NodeSpec, directory_of
 

@@ -78,7 +78,7 @@ def create_secrets(folder: Path, host: str) -> None:
         raise ClusterStateError(
             f"the cluster in {folder} has no users, because it was created without logins; choose another folder"
         )
-    from ...proto.tls.authority import AUTHORITY_DAYS, CertificateAuthority  # imports cryptography
+    from ...proto.transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority  # imports cryptography
 
     (folder / _FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
     for user in (ADMIN, APP):

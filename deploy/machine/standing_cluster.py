@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
-from ...proto.node_network import TCP
+from ...proto.transport.node_network import TCP
 from .cluster_processes import ClusterProcesses
 from .cluster_status import ClusterStatus, cluster_status
 from .errors import ClusterStateError, NodeStateError, PortInUseError

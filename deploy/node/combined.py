@@ -17,9 +17,9 @@ from ...cluster.process.file_system import FileSystem
 from ...cluster.process.log_format import tell_logs_loaded
 from ...cluster.process.long_lived import LongLivedReplicas
 from ...cluster.process.monitoring.metrics import Family
-from ...cluster.process.node_config import Address
 from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.scram_credential import ScramCredential
+from ...cluster.settings.node_config import Address
 from ...controller.raft.durable_files import DurableFiles
 from ...controller.server import ControllerServer
 from .config import CombinedConfig

@@ -12,14 +12,14 @@ from typing import Final
 
 from ...broker.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
 from ...broker.workers.settings import check_ports
-from ...cluster.process.complaints import Complaints
-from ...cluster.process.kafka_properties import from_kafka
 from ...cluster.process.monitoring.config import MonitoringConfig
-from ...cluster.process.node_config import ConfigDefinition, parse_properties, parse_voters, without_process_roles
+from ...cluster.settings.config_errors import Complaints
+from ...cluster.settings.kafka_properties import from_kafka
+from ...cluster.settings.node_config import ConfigDefinition, parse_properties, parse_voters, without_process_roles
 from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig, read_properties
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import BrokerId
-from ...proto.node_network import NodeNetwork
+from ...proto.transport.node_network import NodeNetwork
 
 _DEFINITION: Final = ConfigDefinition(
     {**CONTROLLER_DEFINITION.keys, **BROKER_DEFINITION.keys}.values(), prefixes=BROKER_DEFINITION.prefixes

@@ -23,7 +23,7 @@ import kafka_throughput
 import logins
 import many_partitions
 import throughput
-from klamm.client.cli.output import print_table
+from klamm.deploy.terminal.output import print_table
 from measurement import Measurement
 
 BENCHMARKS: dict[str, Callable[[], list[Measurement]]] = {

@@ -11,7 +11,7 @@ from typing import Final
 from chaos.history.compacted import CompactedLogError, committed_offsets, latest_records
 from chaos.history.history import CompactedLog, LogEntry, ReplicaLog
 from klamm.proto.errors import KafkaError
-from klamm.proto.record_batch import batches, check_batch
+from klamm.proto.records.batch import batches, check_batch
 
 _COMPLAINT: Final = re.compile(
     r"Traceback \(most recent call last\)|\bCRITICAL\b|invariant|Fatal Python error|Exception ignored"

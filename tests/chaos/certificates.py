@@ -17,8 +17,8 @@ import grpc
 from chaos.hosted_node import HostedNode
 from klamm.deploy.machine.layout import BROKER, ClusterLayout, NodeSpec
 from klamm.deploy.machine.security_files import authority_path, create_secrets, write_private
-from klamm.proto.node_identity import NodeName, NodeRole
-from klamm.proto.tls.authority import CertificateAuthority
+from klamm.proto.transport.node_identity import NodeName, NodeRole
+from klamm.proto.transport.tls.authority import CertificateAuthority
 
 CLUSTER: Final = "chaos"
 _OBSERVER: Final = NodeName(CLUSTER, NodeRole.BROKER, 99)

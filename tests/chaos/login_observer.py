@@ -16,7 +16,7 @@ from klamm.deploy.machine.security_files import ADMIN, read_password
 from klamm.proto.access_control import AccessControlEntry, AccessControlFilter
 from klamm.proto.broker_pb2 import DescribeAclsRequest, LoginRequest
 from klamm.proto.broker_pb2_grpc import BrokerStub
-from klamm.proto.login_metadata import LoginMessage
+from klamm.proto.transport.login_metadata import LoginMessage
 
 _OPTIONS: Final = (
     ("grpc.use_local_subchannel_pool", 1),

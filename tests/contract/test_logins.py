@@ -32,10 +32,10 @@ from kafka import KafkaConsumer, KafkaProducer
 from klamm import client as klamm_client
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.deploy.local import LocalCluster
-from klamm.proto.channels import observer_channel
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command
 from klamm.proto.controller_pb2_grpc import ControllerStub
-from klamm.proto.tls.authority import CertificateAuthority
+from klamm.proto.transport.channels import observer_channel
+from klamm.proto.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -27,7 +27,7 @@ from klamm.broker.security import authorizer
 from klamm.broker.security.sasl.exchange import Login
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.scram_credential import ScramMechanism
-from klamm.controller.decisions import answers
+from klamm.controller.decisions import remembered_responses as answers
 from klamm.proto.command_pb2 import (
     AlterScramCredentialsCommand,
     Command,

@@ -10,9 +10,9 @@ from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.log.open_transactions import AbortedTransaction
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import batches
-from klamm.proto.record_codec import read_batch
-from klamm.proto.transaction_marker import read_marker
+from klamm.proto.records.batch import batches
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.transaction_marker import read_marker
 
 
 class CommittedRecord(NamedTuple):

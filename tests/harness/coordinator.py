@@ -29,7 +29,7 @@ from klamm.proto.command_pb2 import Command, CommandResponse, CreatedTopic, Crea
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 TRANSACTION = ProducerTransaction("transactional-id")
 

@@ -21,7 +21,7 @@ from klamm.broker.coordination.state_log import StateLog
 from klamm.broker.coordination.state_topic import StateTopicConfig
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, TopicId
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 COUNTERS_TOPIC: Final = StateTopicConfig(
     name="__transaction_state",  # the internal topic that groups do not use

@@ -19,11 +19,11 @@ from harness.fake_group_coordinator import FakeGroupCalls, FakeGroups
 from harness.fake_transactions import FakeTransactionCalls, FakeTransactions
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import broker_pb2_grpc, command_pb2, controller_pb2
-from klamm.proto.channels import broker_server
 from klamm.proto.controller_pb2 import BrokerDisk
 from klamm.proto.errors import ErrorCode, KafkaError
-from klamm.proto.record_batch import check_produced_batch, parse_header, set_offset_and_epoch
-from klamm.proto.transaction_marker import TransactionMarker, encode_marker
+from klamm.proto.records.batch import check_produced_batch, parse_header, set_offset_and_epoch
+from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
+from klamm.proto.transport.channels import broker_server
 
 MESSAGE_BYTES_MAX = 1_048_588
 
@@ -149,7 +149,7 @@ class FakePartition:
 
     def values(self) -> list[bytes | None]:
         """Every value in the log, in order."""
-        from klamm.proto.record_codec import read_batch
+        from klamm.proto.records.codec import read_batch
 
         written = [batch for batch in self.batches if not parse_header(batch.data).is_control]
         return [record.value for batch in written for record in read_batch(batch.data)]
@@ -485,7 +485,7 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         elif entry.timestamp == -2:
             answer.offset = partition.log_start_offset
         else:
-            from klamm.proto.record_codec import read_batch
+            from klamm.proto.records.codec import read_batch
 
             for batch in partition.batches:
                 for number, record in enumerate(read_batch(batch.data)):

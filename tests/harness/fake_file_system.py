@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from klamm.cluster.process.file_system import DiskSpace, FileStatus
-from klamm.proto.record_batch import Buffer
+from klamm.proto.records.batch import Buffer
 
 
 class Killed(BaseException):

@@ -18,8 +18,8 @@ from klamm.proto import broker_pb2 as pb
 from klamm.proto import command_pb2 as cmd
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.record_batch import parse_header
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.batch import parse_header
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 if TYPE_CHECKING:
     from harness.fake_broker import FakeCluster, FakePartition

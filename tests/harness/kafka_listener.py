@@ -25,8 +25,8 @@ from klamm.broker.replication.transactions.membership import MembershipChecker
 from klamm.broker.transactions.config import TransactionConfig
 from klamm.broker.transactions.services import TransactionServices
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.node_config import Address
 from klamm.cluster.process.system_clock import SystemClock
+from klamm.cluster.settings.node_config import Address
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, ProducerId
 

@@ -15,8 +15,8 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
-from klamm.proto.record_batch import TRANSACTIONAL_FLAG, batches, check_batch, set_offset_and_epoch
-from klamm.proto.record_codec import build_batch, new_builder, read_batch, set_producer
+from klamm.proto.records.batch import TRANSACTIONAL_FLAG, batches, check_batch, set_offset_and_epoch
+from klamm.proto.records.codec import build_batch, new_builder, read_batch, set_producer
 
 TOPIC_ID = UUID(int=7)
 KEY = TopicIdPartition(TOPIC_ID, 0)

@@ -11,8 +11,8 @@ from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
 from klamm.broker.log.recovery import LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.record_batch import batches, check_batch
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.batch import batches, check_batch
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 TOPIC_ID = UUID(int=7)
 DIRECTORY = "/data/topic-0"

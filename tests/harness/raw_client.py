@@ -23,7 +23,7 @@ from klamm.proto.broker_pb2 import (
     ProduceRequest,
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub
-from klamm.proto.record_batch import batches, check_batch
+from klamm.proto.records.batch import batches, check_batch
 
 CALL_SECONDS = 10.0
 """No call of a test may take longer: the broker must answer whatever a client sends."""

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
-from klamm.proto.record_batch import set_offset_and_epoch
-from klamm.proto.record_codec import new_builder
+from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.records.codec import new_builder
 
 
 def record_batch(

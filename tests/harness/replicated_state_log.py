@@ -34,7 +34,7 @@ from klamm.proto.identifiers import (
     TopicId,
     TopicPartition,
 )
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 OFFSETS_TOPIC_ID = TopicId(int=1)
 OFFSETS_TOPIC = "__consumer_offsets"

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from harness.replicated_state_log import Batch, ReplicatedStateLog
 from klamm.broker.coordination.effects import StateRecord
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 
 def transaction_end(batches: Sequence[Batch], position: int) -> TransactionMarker | None:

@@ -15,7 +15,7 @@ from typing import Final
 import cramjam
 import lz4.frame
 from crc32c import crc32c
-from klamm.proto.record_scan import write_varint
+from klamm.proto.records.scan import write_varint
 
 NONE, UNKNOWN, CORRUPT_MESSAGE, INVALID_TIMESTAMP, UNSUPPORTED_COMPRESSION, INVALID_RECORD = 0, -1, 2, 32, 76, 87
 _DAY_MS: Final = 24 * 60 * 60 * 1000

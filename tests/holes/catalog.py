@@ -24,8 +24,8 @@ _SASL_KEYS: Final = "broker/security/sasl/keys.py"
 _SASL_CONNECTION: Final = "broker/kafka/sasl_connection.py"
 _PRODUCE: Final = "broker/kafka/handlers/produce.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
-_NODES: Final = "proto/node_identity.py"
-_NODE_CONFIG: Final = "cluster/process/node_config.py"
+_NODES: Final = "proto/transport/node_identity.py"
+_NODE_CONFIG: Final = "cluster/settings/node_config.py"
 _DESCRIBE_FOR_ALL: Final = (
     "broker/security/authorizer.py",
     "(client.is_local_operator and operation is Operation.DESCRIBE)",
@@ -59,7 +59,7 @@ OF_APACHE_KAFKA: Final = (
     ),
     Hole(
         "test_a_bomb_takes_no_more_memory_than_is_allowed",
-        "proto/record_compression.py",
+        "proto/records/compression.py",
         "member.decompress(data, left + 1)",
         "member.decompress(data)",
     ),

@@ -26,12 +26,12 @@ from klamm.client import (
     Producer,
     TopicPartition,
 )
-from klamm.client.archive import backup as backing_up
-from klamm.client.archive import restore as restoring
-from klamm.client.archive.archive import Archive
-from klamm.client.archive.backup import back_up
-from klamm.client.archive.restore import restore
-from klamm.client.security_admin import ClientQuota
+from klamm.client.admin.security import ClientQuota
+from klamm.client.operations.archive import backup as backing_up
+from klamm.client.operations.archive import restore as restoring
+from klamm.client.operations.archive.archive import Archive
+from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import (
     CLUSTER_NAME,

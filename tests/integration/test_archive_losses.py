@@ -16,10 +16,10 @@ import kafka
 import pytest
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
-from klamm.client.archive import backup as backing_up
-from klamm.client.archive.archive import Archive, Manifest
-from klamm.client.archive.backup import back_up
-from klamm.client.archive.restore import restore
+from klamm.client.operations.archive import backup as backing_up
+from klamm.client.operations.archive.archive import Archive, Manifest
+from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 

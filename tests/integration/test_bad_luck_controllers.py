@@ -19,8 +19,8 @@ from harness.raw_client import node_log
 from integration.acked_records import AckedRecords
 from integration.refused_node import EXIT_SECONDS, run_node
 from klamm.client import Admin, NewTopic
-from klamm.cluster.process.node_config import Address
 from klamm.cluster.process.system_clock import SystemClock
+from klamm.cluster.settings.node_config import Address
 from klamm.controller.config import ControllerConfig
 from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.raft.contract import REGULAR, DataFolderError

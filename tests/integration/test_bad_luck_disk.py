@@ -23,7 +23,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command
 from klamm.proto.errors import ErrorCode
-from klamm.proto.record_batch import HEADER_SIZE, batches
+from klamm.proto.records.batch import HEADER_SIZE, batches
 
 pytestmark = pytest.mark.integration
 

@@ -20,10 +20,10 @@ from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.controller import format as format_command
 from klamm.deploy.machine.launcher import LAUNCHER, ForkedProcess
 from klamm.deploy.machine.ports import PortReservation
-from klamm.proto.node_identity import NodeRole
 from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.tls.authority import CertificateAuthority
+from klamm.proto.transport.node_identity import NodeRole
+from klamm.proto.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -19,7 +19,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
-from klamm.proto.tls.authority import CertificateAuthority
+from klamm.proto.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

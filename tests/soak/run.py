@@ -24,13 +24,13 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from klamm.client.cli.output import print_table
 from klamm.deploy.local import LocalCluster
+from klamm.deploy.terminal.output import print_table
 from soak.client_process import Line
 from soak.judge import Lives, Verdict, judge, warm_up_s
 from soak.load import RECORD_BYTES, Load, measure_capacity
 from soak.page import COLUMNS, page, row, sparkline
-from soak.remembered_answers import fill_remembered_answers
+from soak.remembered_responses import fill_remembered_answers
 from soak.sampler import BEHIND, BLOCKS, METRICS, PROCESSOR, TASKS, WAITING, Sampler
 from soak.trend import Point
 

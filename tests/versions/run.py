@@ -24,16 +24,16 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 UV: Final = Path(sys.executable).with_name("uv")  # it takes a fraction of pip's time
 ENVIRONMENT: Final = os.environ | {"UV_PYTHON_DOWNLOADS": "never"}
 TESTS: Final = (
-    "tests/unit/proto/test_channels.py",
-    "tests/unit/proto/test_record_codec.py",
-    "tests/unit/proto/test_record_compression.py",
-    "tests/unit/proto/test_node_guard.py",
-    "tests/unit/proto/tls",
+    "tests/unit/proto/transport/test_channels.py",
+    "tests/unit/proto/records/test_codec.py",
+    "tests/unit/proto/records/test_compression.py",
+    "tests/unit/proto/transport/test_node_guard.py",
+    "tests/unit/proto/transport/tls",
     "tests/unit/client/consume",
     "tests/unit/client/network",
     "tests/unit/client/produce",
     "tests/unit/broker/rpc",
-    "tests/unit/broker/groups/consumer/test_topic_regex.py",
+    "tests/unit/broker/groups/modern/test_topic_regex.py",
     "tests/unit/cluster/process/test_standard_services.py",
     "tests/contract/test_both_doors.py",  # a cluster of three brokers
 )

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from ....proto.identifiers import TopicId
 from ..group_request import Partitions
+from ..modern.topics_view import TopicsView
 from .current_assignment import reconcile
 from .member import ConsumerGroupMember
 from .records import (
@@ -38,7 +39,6 @@ from .records import (
 )
 from .server_assignors import AssignorMember, ServerAssignor
 from .state import ConsumerGroupState
-from .topics_view import TopicsView
 
 Resolve = Callable[[str], ConsumerGroupRegularExpressionValue]
 """Looks up the topics that an expression matches now."""

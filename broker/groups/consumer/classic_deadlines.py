@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from .member_deadlines import FENCING_RETRY_MS
+from ..modern.member_deadlines import FENCING_RETRY_MS
 
 _JOIN: Final = "did_not_join_again"
 _SYNC: Final = "did_not_sync"

@@ -34,14 +34,14 @@ from ..group_request import (
     Partitions,
     SyncRequest,
 )
+from ..modern.topic_regex import InvalidTopicRegexError
+from ..modern.topics_view import TopicsView
 from .change import GroupChange
 from .member import ConsumerGroupMember, MemberState
 from .records import ClassicMemberMetadata, HeldPartitions
 from .state import ConsumerGroupState
 from .step import take_step
 from .topic_follower import TopicFollower
-from .topic_regex import InvalidTopicRegexError
-from .topics_view import TopicsView
 
 logger = logging.getLogger(__name__)
 

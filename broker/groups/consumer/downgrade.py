@@ -19,11 +19,11 @@ from ..classic.group import ClassicGroup
 from ..classic.members import Member
 from ..group_config import GroupConfig
 from ..group_request import CONSUMER_PROTOCOL_TYPE, UNKNOWN_MEMBER_ID, JoinRequest
+from ..modern.topics_view import TopicsView
 from .classic_join import encoded_assignment
 from .member import ConsumerGroupMember, as_partitions
 from .records import ClassicMemberMetadata
 from .state import ConsumerGroupState
-from .topics_view import TopicsView
 
 logger = logging.getLogger(__name__)
 

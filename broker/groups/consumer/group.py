@@ -44,6 +44,9 @@ from ..group_request import (
     SyncAnswer,
     SyncRequest,
 )
+from ..modern.heartbeat_pace import HeartbeatPace
+from ..modern.member_deadlines import MemberDeadlines
+from ..modern.topics_view import TopicsView
 from .change import GroupChange
 from .classic_deadlines import ClassicDeadlines
 from .classic_join import ClassicJoin, check_sync, encoded_assignment, find_classic_member, must_join_again
@@ -51,14 +54,11 @@ from .codec import encoded
 from .downgrade import Downgrade
 from .heartbeat import Heartbeat
 from .heartbeat_check import check_request, is_leaving, refuse
-from .heartbeat_pace import HeartbeatPace
 from .member import JOIN_EPOCH, ConsumerGroupMember
-from .member_deadlines import MemberDeadlines
 from .records import ConsumerGroupKey, ConsumerGroupMetadataKey, ConsumerGroupRecord, ConsumerGroupValue
 from .state import ConsumerGroupState
 from .succession import IsConnected, Succession, Successor
 from .topic_follower import TopicFollower
-from .topics_view import TopicsView
 
 logger = logging.getLogger(__name__)
 

@@ -13,6 +13,7 @@ from typing import Any
 from ....proto.errors import ErrorCode
 from ..group_config import ConsumerGroupConfig
 from ..group_request import ConsumerGroupHeartbeatAnswer, ConsumerGroupHeartbeatRequest
+from ..modern.topic_regex import InvalidTopicRegexError
 from .change import GroupChange
 from .heartbeat_check import check_epoch, check_instance, check_released, is_full, is_leaving, refuse
 from .member import JOIN_EPOCH, LEAVE_FOR_A_WHILE_EPOCH, ConsumerGroupMember, as_partitions
@@ -20,7 +21,6 @@ from .records import NOTHING_HELD
 from .state import ConsumerGroupState
 from .step import take_step
 from .topic_follower import TopicFollower
-from .topic_regex import InvalidTopicRegexError
 
 logger = logging.getLogger(__name__)
 

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Final
 
 from ..group_request import SeesTopic
+from ..modern.topic_regex import SECONDS_MAX, InvalidTopicRegexError, TopicRegex
+from ..modern.topics_view import TopicsView
 from .change import GroupChange
 from .records import ConsumerGroupRegularExpressionValue
-from .topic_regex import SECONDS_MAX, InvalidTopicRegexError, TopicRegex
-from .topics_view import TopicsView
 
 logger = logging.getLogger(__name__)
 

@@ -23,6 +23,7 @@ from ....proto.identifiers import TopicPartition
 from ..classic.group import ClassicGroup
 from ..classic.members import Member
 from ..group_request import CONSUMER_PROTOCOL_TYPE, NO_GENERATION, GroupState
+from ..modern.topics_view import TopicsView
 from .classic_join import partitions_by_id
 from .member import ConsumerGroupMember
 from .records import (
@@ -42,7 +43,6 @@ from .records import (
     ConsumerGroupTargetAssignmentMetadataValue,
     record,
 )
-from .topics_view import TopicsView
 
 _ASSIGNORS: Final = ("range", "roundrobin", "sticky", "cooperative-sticky")
 """The ones that clients bring along. Their members need no user data from the leader, so none can get lost."""

@@ -16,7 +16,7 @@ from ...groups.group_request import DescribedConsumer, DescribedConsumerGroup, P
 from ..context import RequestContext
 from ..messages import make
 from .shared.authorized_operations import NOT_ASKED, operations_of
-from .shared.groups_answer import encode_each
+from .shared.groups_response import encode_each
 
 _CLASSIC_MEMBER: Final = 0
 _CONSUMER_MEMBER: Final = 1

@@ -17,7 +17,7 @@ from ...groups.group_request import DescribedGroup, GroupState
 from ..context import RequestContext
 from ..messages import get, make
 from .shared.authorized_operations import NOT_ASKED, operations_of
-from .shared.groups_answer import encode_each
+from .shared.groups_response import encode_each
 
 _THROTTLE_VERSION: Final = 1
 _FLEXIBLE: Final = 5

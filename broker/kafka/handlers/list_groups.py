@@ -15,7 +15,7 @@ from typing import Any, Final
 from ...groups.group_request import GroupState, GroupType, ListedGroup
 from ..context import RequestContext
 from ..messages import get, make
-from .shared.groups_answer import encode_each
+from .shared.groups_response import encode_each
 
 _THROTTLE_VERSION: Final = 1
 _FLEXIBLE: Final = 3

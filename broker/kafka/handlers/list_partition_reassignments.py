@@ -7,7 +7,7 @@ from typing import Any
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerId
-from ...rpc.description import list_reassignments
+from ...membership.reassignments import list_reassignments
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 

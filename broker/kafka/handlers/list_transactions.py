@@ -11,7 +11,7 @@ from typing import Any
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter
-from ...groups.consumer.topic_regex import InvalidTopicRegexError, TopicRegex
+from ...groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex
 from ...transactions.requests import TransactionFilter, TransactionList
 from ..context import RequestContext
 from ..messages import get

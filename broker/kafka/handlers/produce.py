@@ -24,7 +24,7 @@ from ....cluster.topic_config import INTERNAL_TOPICS
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from ....proto.kafka_types import NO_TAGS, WireError, WireReader, WireWriter, uvarint
-from ....proto.record_batch import (
+from ....proto.records.batch import (
     COMPRESSION_MASK,
     COMPRESSION_NAMES,
     HEADER_SIZE,

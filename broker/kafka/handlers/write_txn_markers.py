@@ -12,7 +12,7 @@ from typing import Any
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import PARTITIONS_PER_REQUEST_MAX
-from ....proto.transaction_marker import TransactionMarker
+from ....proto.records.transaction_marker import TransactionMarker
 from ...transactions.marker_writer import EndedTransaction
 from ...transactions.requests import TransactionPartition
 from ..context import RequestContext

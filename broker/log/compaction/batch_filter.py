@@ -19,16 +19,16 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from ....proto.record_batch import (
+from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     HEADER_SIZE,
     LENGTH_OVERHEAD,
     LOG_APPEND_TIME_FLAG,
     RecordBatchHeader,
 )
-from ....proto.record_codec import compress, keys_of
-from ....proto.record_compression import records_of
-from ....proto.record_scan import scan_records, timestamp_delta_at, with_base_timestamp_moved
+from ....proto.records.codec import compress, keys_of
+from ....proto.records.compression import records_of
+from ....proto.records.scan import scan_records, timestamp_delta_at, with_base_timestamp_moved
 from .offset_map import OffsetMap
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ....cluster.process.node_config import ConfigValues, NodeConfigKey, parse_bool, parse_int
+from ....cluster.settings.node_config import ConfigValues, NodeConfigKey, parse_bool, parse_int
 from .offset_map import BYTES_PER_KEY
 
 _MEBIBYTE: Final = 1024 * 1024

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem, sync_file
 from ....proto.errors import CorruptRecordError
-from ....proto.record_batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch, parse_header
+from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch, parse_header
 from ..aborted_transactions import IndexSource
 from ..errors import CorruptFileError
 from ..log_config import LogConfig

@@ -24,7 +24,7 @@ from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
-from ....proto.shielding import shielded
+from ....proto.transport.shielding import shielded
 from ..errors import CorruptFileError
 from ..log_table import LogTable
 from ..partition_log import PartitionLog

@@ -11,7 +11,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterator
 
-from ....proto.record_batch import RecordBatchHeader
+from ....proto.records.batch import RecordBatchHeader
 from ..open_transactions import AbortMarker
 from .batch_filter import Cleaned, CleaningRules, filter_batch, filter_marker, without_records
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from ....proto.record_batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2
+from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2
 from ..epoch_cache import EpochCache
 
 # The fields that a read checks: base offset, batch length, leader epoch, magic, CRC, attributes, last offset delta.

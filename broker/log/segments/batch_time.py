@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from ....proto.record_batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
-from ....proto.record_compression import records_of
-from ....proto.record_scan import scan_records, timestamp_delta_at
+from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
+from ....proto.records.compression import records_of
+from ....proto.records.scan import scan_records, timestamp_delta_at
 
 STEP_RECORDS: Final = 1_000
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, lacks_room, remove_if_present, write_all
-from ....proto.record_batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
+from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
 from ..errors import CorruptFileError, DamagedBatchError
 from ..log_config import LogConfig
 from ..offset_gaps import OffsetGaps

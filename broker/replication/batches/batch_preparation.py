@@ -21,11 +21,11 @@ from typing import Any, TypeVar
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError
 from ....proto.identifiers import RECORD_BATCH_BYTES_MAX
-from ....proto.record_batch import HEADER_SIZE, Buffer, RecordBatchHeader, check_produced_batch
-from ....proto.record_check import RecordCheck
-from ....proto.record_compression import produced_records_of
-from ....proto.record_scan import with_offsets_in_order
-from ....proto.shielding import shielded
+from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, check_produced_batch
+from ....proto.records.check import RecordCheck
+from ....proto.records.compression import produced_records_of
+from ....proto.records.scan import with_offsets_in_order
+from ....proto.transport.shielding import shielded
 from .prepared_batch import READ_MAX, PreparedBatch, UnpreparedBatch, with_times
 from .record_validation import find_errors, may_be_invalid
 from .topic_compression import needs_recompression, recompress

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable
 
 from ....proto.errors import InvalidRecordError
-from ....proto.record_batch import RecordBatchHeader
-from ....proto.record_compression import records_of
+from ....proto.records.batch import RecordBatchHeader
+from ....proto.records.compression import records_of
 from ...log.segments.batch_time import TimedOffset, search, told_by_header
 from .batch_preparation import in_thread
 from .prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX

@@ -9,9 +9,9 @@ from typing import Final, cast
 
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError
-from ....proto.record_batch import COMPRESSION_MASK, HEADER_SIZE, Buffer, RecordBatchHeader
-from ....proto.record_check import RecordCheck
-from ....proto.record_compression import produced_records_of
+from ....proto.records.batch import COMPRESSION_MASK, HEADER_SIZE, Buffer, RecordBatchHeader
+from ....proto.records.check import RecordCheck
+from ....proto.records.compression import produced_records_of
 from .batch_preparation import correct
 from .prepared_batch import (
     IN_LINE_BYTES_MAX,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from ....cluster.topic_config import TopicConfig
-from ....proto import record_check
-from ....proto.record_batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader, parse_header, set_create_time
-from ....proto.record_check import RecordCheck
+from ....proto.records import check as record_check
+from ....proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader, parse_header, set_create_time
+from ....proto.records.check import RecordCheck
 from .topic_compression import needs_recompression
 
 IN_LINE_RECORDS_MAX: Final = 1_000

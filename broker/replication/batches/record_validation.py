@@ -11,9 +11,9 @@ from typing import Final
 
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError, InvalidTimestampError
-from ....proto.record_batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
-from ....proto.record_check import RecordCheck
-from ....proto.record_scan import scan_records, timestamp_delta_at
+from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
+from ....proto.records.check import RecordCheck
+from ....proto.records.scan import scan_records, timestamp_delta_at
 
 NO_KEY: Final = "Compacted topic cannot accept message without key."
 APPEND_TIME: Final = "Producer should not set timestamp type to LogAppendTime."

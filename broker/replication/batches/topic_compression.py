@@ -12,8 +12,8 @@ from typing import Final
 
 from crc32c import crc32c
 
-from ....proto.record_batch import COMPRESSION_MASK, COMPRESSION_NAMES, HEADER_SIZE, LENGTH_OVERHEAD, RecordBatchHeader
-from ....proto.record_compression import records_of
+from ....proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, HEADER_SIZE, LENGTH_OVERHEAD, RecordBatchHeader
+from ....proto.records.compression import records_of
 
 PRODUCER: Final = "producer"
 _NUMBERS: Final[Mapping[str, int]] = {
@@ -48,7 +48,7 @@ def recompress(
     if records is None:
         records = records_of(batch, header)
     if number:
-        from ....proto.record_codec import compress  # imported late, because the codec is large
+        from ....proto.records.codec import compress  # imported late, because the codec is large
 
         records = compress(records, number)
     written = bytearray(batch[:HEADER_SIZE])

@@ -18,13 +18,13 @@ from ....cluster.process.time_slice import TimeSlice
 from ....proto import replication_pb2_grpc
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch, BrokerId
-from ....proto.local_sockets import widen_local_sockets
 from ....proto.replication_pb2 import (
     HighWatermarksRequest,
     HighWatermarksResponse,
     ReplicaFetchRequest,
     ReplicaFetchResponse,
 )
+from ....proto.transport.local_sockets import widen_local_sockets
 from ..rules.replication_quota import ReplicationQuota
 from .leader_session import LeaderSession
 

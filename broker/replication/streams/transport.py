@@ -9,11 +9,11 @@ import grpc
 import grpc.aio
 
 from ....cluster.broker import Endpoint
-from ....proto.channels import replica_channel
 from ....proto.errors import NetworkError
-from ....proto.node_network import TCP, NodeNetwork
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub
+from ....proto.transport.channels import replica_channel
+from ....proto.transport.node_network import TCP, NodeNetwork
 
 
 class ReplicaStream(Protocol):

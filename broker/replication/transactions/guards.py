@@ -28,8 +28,8 @@ from ....proto.errors import (
     TransactionAbortableError,
 )
 from ....proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from ....proto.record_batch import RecordBatchHeader
-from ....proto.transaction_marker import TransactionMarker
+from ....proto.records.batch import RecordBatchHeader
+from ....proto.records.transaction_marker import TransactionMarker
 from .membership import AddedPartition, ProducerTransaction, TransactionWriter
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 
 from ....proto.errors import ErrorCode, InvalidProducerIdMappingError
 from ....proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition
-from ....proto.record_batch import HEADER_SIZE, Buffer, parse_header
+from ....proto.records.batch import HEADER_SIZE, Buffer, parse_header
 
 _TOLD_TO_ALL: Final = frozenset(
     {ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING, ErrorCode.NOT_LEADER_OR_FOLLOWER}

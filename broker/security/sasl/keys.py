@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from ....cluster.process.node_config import ConfigValues, NodeConfigKey, parse_bool, parse_int, parse_text
+from ....cluster.settings.node_config import ConfigValues, NodeConfigKey, parse_bool, parse_int, parse_text
 from ....proto.errors import KafkaConfigurationError
 from .config import OAuthConfig, SaslConfig
 from .mechanisms import MECHANISMS, OAUTHBEARER, PLAIN

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ..node_config import Address, ConfigValues, NodeConfigKey, parse_address, parse_bool
+from ...settings.node_config import Address, ConfigValues, NodeConfigKey, parse_address, parse_bool
 from .dialect import DIALECTS, PROMETHEUS
 
 _OFF: Final = "none"

@@ -16,8 +16,8 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Final, NamedTuple, Protocol
 from urllib.parse import parse_qs
 
+from ...settings.node_config import Address
 from ..held_port import hold_port, release_port
-from ..node_config import Address
 from .metrics import CONTENT_TYPE, Family, text_of
 
 logger = logging.getLogger(__name__)

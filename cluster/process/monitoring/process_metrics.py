@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from .... import __version__
-from ....proto.tls.certificates import expiry_times
+from ....proto.transport.tls.certificates import expiry_times
 from .metrics import Family, Sample, counter, gauge, label
 
 _PROC: Final = Path("/proc/self")

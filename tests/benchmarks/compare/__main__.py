@@ -37,7 +37,7 @@ from benchmarks.compare.page import COLUMNS, IncompleteError, cells, publish
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.systems import SYSTEMS
 from benchmarks.compare.table import BY_KEY, ROWS, in_run_order
-from klamm.client.cli.output import print_table
+from klamm.deploy.terminal.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[3]
 RESULTS: Final = REPOSITORY / "build" / "benchmarks" / "compare.json"

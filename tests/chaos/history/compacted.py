@@ -18,9 +18,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from chaos.history.findings import AnomalyName, Findings
 from chaos.history.history import CommittedOffset, CompactedLog, KeyedRecord, Operation
 from klamm.proto.errors import KafkaError
-from klamm.proto.record_batch import RecordBatchHeader, check_batch
-from klamm.proto.record_codec import decode_errors, read_batch
-from klamm.proto.transaction_marker import read_marker
+from klamm.proto.records.batch import RecordBatchHeader, check_batch
+from klamm.proto.records.codec import decode_errors, read_batch
+from klamm.proto.records.transaction_marker import read_marker
 
 _INT16 = struct.Struct(">h")
 _INT32 = struct.Struct(">i")

@@ -43,8 +43,8 @@ from klamm.cluster.process import standard_services
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.proto import broker_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub
-from klamm.proto.channels import client_channel, error_number
-from klamm.proto.login_metadata import LoginMessage
+from klamm.proto.transport.channels import client_channel, error_number
+from klamm.proto.transport.login_metadata import LoginMessage
 
 _CALL_SECONDS: Final = 20.0
 _BROKER: Final = broker_pb2.DESCRIPTOR.services_by_name["Broker"]

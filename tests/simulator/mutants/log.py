@@ -131,7 +131,7 @@ MUTANTS: Final = (
                 "_recover_segment",
                 (
                     "    segment.size = position\n",
-                    "    from klamm.proto.record_batch import HEADER_SIZE, parse_header\n"
+                    "    from klamm.proto.records.batch import HEADER_SIZE, parse_header\n"
                     "    if position + HEADER_SIZE <= size:\n"
                     "        header = parse_header(segment.pread(position, HEADER_SIZE))\n"
                     "        expected, position, flaw = header.next_offset, size, ''\n"

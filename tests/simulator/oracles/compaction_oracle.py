@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 
 from klamm.broker.log.compaction.cleaning import CleanedBytes, Cleaning, SourceFile
 from klamm.proto.identifiers import TopicIdPartition
-from klamm.proto.record_batch import DELETE_HORIZON_FLAG, check_batch
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.batch import DELETE_HORIZON_FLAG, check_batch
+from klamm.proto.records.codec import read_batch
 from simulator.oracles.breach import Report
 from simulator.oracles.hooks import Hooks
 

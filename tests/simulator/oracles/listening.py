@@ -26,7 +26,7 @@ from klamm.broker.replication.produce import Appender
 from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition
-from klamm.proto.record_batch import batches, parse_header
+from klamm.proto.records.batch import batches, parse_header
 from simulator.oracles.door_oracle import Served
 from simulator.oracles.freshness_oracle import FreshnessOracle
 from simulator.oracles.group_oracle import CommitTry

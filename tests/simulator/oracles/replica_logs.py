@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from klamm.proto.identifiers import TopicIdPartition
-from klamm.proto.record_batch import RecordBatchHeader, batches
+from klamm.proto.records.batch import RecordBatchHeader, batches
 
 
 class Batch(NamedTuple):

@@ -12,7 +12,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.server import BrokerServer
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicIdPartition
-from klamm.proto.record_batch import check_batch, parse_header
+from klamm.proto.records.batch import check_batch, parse_header
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
 from simulator.oracles.commit_oracle import LeaderView

@@ -17,8 +17,8 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import LeaderEpoch, TopicIdPartition
-from klamm.proto.record_batch import batches
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.batch import batches
+from klamm.proto.records.codec import read_batch
 from simulator.worlds.replica_run import TOPIC, Run
 from simulator.worlds.replication_oracles import Oracles
 

@@ -30,8 +30,8 @@ from harness.memory_disk import MemoryDisk
 from harness.threads_in_line import threads_in_line
 from klamm.broker.config import BrokerConfig
 from klamm.broker.server import BrokerServer
-from klamm.cluster.process.node_config import parse_properties
 from klamm.cluster.process.system_clock import SystemClock
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.server import ControllerServer
@@ -457,7 +457,7 @@ def _chance_and_time(loop: SimulatedLoop, seed: int) -> Iterator[None]:
             ("sleep", lambda _: None),  # for threads, whose work runs in line here
         ):
             patches.enter_context(patch.object(time, name, stand_in))
-        patches.enter_context(patch("klamm.proto.record_codec.DefaultRecordBatchBuilder", Builder))
+        patches.enter_context(patch("klamm.proto.records.codec.DefaultRecordBatchBuilder", Builder))
         patches.enter_context(patch.object(os, "urandom", chance.randbytes))
         patches.enter_context(patch.object(os, "getpid", lambda: _PID))  # keeps the length of a file the same
         patches.enter_context(patch("klamm.client.network.transport._first_pid", None))  # of real channels

@@ -36,8 +36,8 @@ from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.election import Election, LiveBrokers, PartitionChange
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
-from klamm.proto.record_batch import batches, check_batch
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.batch import batches, check_batch
+from klamm.proto.records.codec import read_batch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse
 
 CONFIG: Final = LogConfig(segment_bytes=400, index_interval_bytes=100, segment_index_bytes=4096, retention_ms=None)

@@ -13,7 +13,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch, PartitionProduce
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.record_batch import batches, set_offset_and_epoch
+from klamm.proto.records.batch import batches, set_offset_and_epoch
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 from simulator.worlds.replication_oracles import Oracles
 

@@ -6,7 +6,7 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.proto.identifiers import Offset, TopicIdPartition
-from klamm.proto.record_batch import batches
+from klamm.proto.records.batch import batches
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 
 Replica = tuple[SimulatedBroker, Partition]

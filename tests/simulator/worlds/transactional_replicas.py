@@ -23,7 +23,7 @@ from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.transactions.membership import MembershipQuestion, ProducerTransaction
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 
 TOPIC = "t"

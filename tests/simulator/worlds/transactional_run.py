@@ -29,9 +29,9 @@ from klamm.proto.identifiers import (
     TopicIdPartition,
     TopicPartition,
 )
-from klamm.proto.record_batch import batches
-from klamm.proto.record_codec import read_batch
-from klamm.proto.transaction_marker import TransactionMarker, read_marker
+from klamm.proto.records.batch import batches
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 from simulator.worlds.replica_run import TOPIC, Run
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 from simulator.worlds.replication_oracles import Oracles, whole_log

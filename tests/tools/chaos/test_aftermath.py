@@ -15,7 +15,7 @@ from chaos.aftermath import (
 )
 from harness.keyed_logs import keyed_batch
 from harness.record_batches import record_batch
-from klamm.proto.record_batch import set_offset_and_epoch
+from klamm.proto.records.batch import set_offset_and_epoch
 
 
 def batch(offset: int, *values: bytes, epoch: int = 3) -> bytes:

@@ -8,7 +8,7 @@ from pathlib import Path
 from chaos.certificates import Certificates, SecureLayout, key_path, trust_path
 from chaos.hosted_node import HostedNode
 from klamm.broker.config import BrokerConfig
-from klamm.cluster.process.node_config import parse_properties
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.machine.layout import BROKER, NodeSpec
 

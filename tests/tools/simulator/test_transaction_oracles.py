@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from harness.record_batches import record_batch
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.record_batch import RecordBatchHeader, parse_header, set_offset_and_epoch
-from klamm.proto.transaction_marker import TransactionMarker, encode_marker, read_marker
+from klamm.proto.records.batch import RecordBatchHeader, parse_header, set_offset_and_epoch
+from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
 from simulator.ledger import Place, Poll, Send, Transaction
 from simulator.oracles.transactions.committed_reader import committed_records
 from simulator.oracles.transactions.decision_oracle import DecisionOracle, is_marked

@@ -10,7 +10,7 @@ from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
 from klamm.broker.listeners import ListenerConfig
 from klamm.broker.membership.config_description import ConfigDescriber
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.node_config import parse_properties
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_BROKER

@@ -22,7 +22,7 @@ from klamm.proto.errors import (
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
 )
-from klamm.proto.record_codec import build_batch, compression_number, new_builder
+from klamm.proto.records.codec import build_batch, compression_number, new_builder
 
 Body = Callable[[FakeCluster, AsyncConsumer], Awaitable[None]]
 ORDERS = TopicPartition("orders", 0)

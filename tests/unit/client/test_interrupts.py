@@ -20,7 +20,7 @@ from klamm.client.produce.partition_queue import PartitionQueue
 from klamm.client.produce.transaction_manager import State
 from klamm.client.transactions import BlockingTransactionBlock
 from klamm.proto.errors import IllegalStateError
-from klamm.proto.record_codec import build_batch, new_builder
+from klamm.proto.records.codec import build_batch, new_builder
 from unit.client.interrupt import Interrupt
 from unit.client.test_consumer import fill
 from unit.client.test_transactions import World

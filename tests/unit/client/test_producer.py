@@ -27,7 +27,7 @@ from klamm.proto.errors import (
     OutOfOrderSequenceNumberError,
     TopicAuthorizationFailedError,
 )
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.codec import read_batch
 
 HOUR_MS = 3_600_000
 """Longer than any test: something that waits this long never ends in time."""

@@ -29,7 +29,7 @@ from klamm.client import (
 )
 from klamm.proto import broker_pb2 as pb
 from klamm.proto.errors import ErrorCode, InvalidRecordError, InvalidTxnStateError
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.codec import read_batch
 from unit.client.test_consumer import fill
 
 HOUR_MS = 3_600_000

@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 
 import pytest
-from klamm.cluster.process.node_config import Address
+from klamm.cluster.settings.node_config import Address
 from klamm.controller import first_start
 from klamm.controller.first_start import check_is_new, why_not_new
 from klamm.controller.raft.contract import DataFolderError

@@ -14,11 +14,10 @@ from typing import Any, Final
 
 from .....cluster.image import Endpoint, MetadataImage, PartitionImage, TopicImage
 from .....cluster.process.time_slice import TimeSlice
-from .....cluster.topic_config import is_internal_topic
+from .....cluster.topic_config import is_internal_topic, missing_topic_error
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import BrokerId, TopicId
 from .....proto.kafka_types import encoded_count, encoded_nullable_string
-from ....rpc.description import missing_topic_error
 from ...messages import response_writer
 from .authorized_operations import NOT_ASKED
 from .topic_view import LeaderView, alive_brokers, leader_of, offline_replicas

@@ -34,7 +34,7 @@ from benchmarks.compare.klamm_cluster import SCRAPED
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, MakeCluster
-from klamm.client.cli.output import print_table
+from klamm.deploy.terminal.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[4]
 KEYS: Final = tuple(ROWS)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from klamm.proto.record_batch import Buffer, batches
-from klamm.proto.record_codec import read_batch
-from klamm.proto.transaction_marker import read_marker
+from klamm.proto.records.batch import Buffer, batches
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.transaction_marker import read_marker
 
 
 def committed_records(

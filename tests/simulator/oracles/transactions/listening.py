@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.record_batch import RecordBatchHeader, parse_header
-from klamm.proto.record_codec import read_batch
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.batch import RecordBatchHeader, parse_header
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.transactions.decision_oracle import DecisionOracle
 from simulator.oracles.transactions.log_oracle import TransactionLogOracle, batches_of

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.proto.record_batch import RecordBatchHeader, batches
-from klamm.proto.transaction_marker import TransactionMarker, read_marker
+from klamm.proto.records.batch import RecordBatchHeader, batches
+from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 from simulator.oracles.breach import Report
 from simulator.oracles.transactions.log_view import LogView
 from simulator.oracles.transactions.state_record import State

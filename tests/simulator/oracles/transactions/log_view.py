@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import NamedTuple
 
-from klamm.proto.record_batch import RecordBatchHeader
-from klamm.proto.record_codec import read_batch
-from klamm.proto.transaction_marker import TransactionMarker, read_marker
+from klamm.proto.records.batch import RecordBatchHeader
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 
 
 class Marked(NamedTuple):

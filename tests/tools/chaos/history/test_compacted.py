@@ -13,8 +13,8 @@ from chaos.history.history import CommittedOffset, KeyedRecord
 from harness.keyed_logs import keyed_batch
 from harness.record_batches import record_batch
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.record_batch import set_offset_and_epoch
-from klamm.proto.transaction_marker import TransactionMarker, encode_marker
+from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
 
 NUMBERS = {("orders", 1): 5}
 WHOLE = ((0, "a", "1"), (5, "b", "2"), (9, "c", "3"))

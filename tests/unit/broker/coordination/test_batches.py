@@ -7,8 +7,8 @@ from klamm.broker.coordination.batches import Producer, batches_to_replay, encod
 from klamm.broker.coordination.effects import StateRecord
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.record_batch import parse_header, set_offset_and_epoch
-from klamm.proto.transaction_marker import TransactionMarker, encode_marker
+from klamm.proto.records.batch import parse_header, set_offset_and_epoch
+from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
 
 FIRST, SECOND = ProducerId(7), ProducerId(8)
 

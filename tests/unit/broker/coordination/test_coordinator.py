@@ -27,8 +27,8 @@ from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId
-from klamm.proto.record_batch import CONTROL_FLAG, parse_header
-from klamm.proto.record_codec import set_producer
+from klamm.proto.records.batch import CONTROL_FLAG, parse_header
+from klamm.proto.records.codec import set_producer
 
 NONE = ErrorCode.NONE
 

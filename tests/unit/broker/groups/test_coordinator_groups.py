@@ -44,7 +44,7 @@ from klamm.broker.groups.shard import GroupShard
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 NONE = ErrorCode.NONE
 

@@ -18,7 +18,7 @@ from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
-from klamm.proto.record_batch import CONTROL_FLAG, DELETE_HORIZON_FLAG, TRANSACTIONAL_FLAG, set_offset_and_epoch
+from klamm.proto.records.batch import CONTROL_FLAG, DELETE_HORIZON_FLAG, TRANSACTIONAL_FLAG, set_offset_and_epoch
 
 _NOW_MS = 1_700_000_000_000
 _DAY_MS = 24 * 3600 * 1000

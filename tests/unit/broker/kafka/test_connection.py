@@ -22,7 +22,7 @@ from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.kafka.outbox import UnsentAnswers
 from klamm.broker.kafka.table import APIS
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
-from klamm.cluster.process.node_config import Address
+from klamm.cluster.settings.node_config import Address
 from klamm.proto.errors import ErrorCode, KafkaError
 
 _ZERO = timedelta(0)

@@ -27,8 +27,8 @@ from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.key_set import KeySet
-from klamm.cluster.process.node_config import Address
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
+from klamm.cluster.settings.node_config import Address
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 from klamm.proto.errors import ErrorCode
 

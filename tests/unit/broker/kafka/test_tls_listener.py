@@ -21,13 +21,13 @@ from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.principal_rules import parse_principal_rules
 from klamm.broker.security.sasl.config import SaslConfig
-from klamm.cluster.process.node_config import Address
-from klamm.cluster.process.tls_keys import TlsConfig
+from klamm.cluster.settings.node_config import Address
+from klamm.cluster.settings.tls_keys import TlsConfig
 from klamm.proto.errors import ErrorCode
-from klamm.proto.tls import certificates
-from klamm.proto.tls.authority import CertificateAuthority
-from klamm.proto.tls.certificates import Certificates, TlsFiles
-from klamm.proto.tls.ssl_contexts import client_context
+from klamm.proto.transport.tls import certificates
+from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.proto.transport.tls.certificates import Certificates, TlsFiles
+from klamm.proto.transport.tls.ssl_contexts import client_context
 
 Test = Callable[[Serving], Awaitable[None]]
 

@@ -10,7 +10,7 @@ from klamm.broker.log import consumer_read
 from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import batches
+from klamm.proto.records.batch import batches
 
 ONE_BATCH_A_SEGMENT = replace(COMPACTED, segment_bytes=120)
 

@@ -15,7 +15,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.record_batch import parse_header
+from klamm.proto.records.batch import parse_header
 
 Batch = tuple[int, int, int, bytes]
 """Base offset, next offset, epoch, bytes."""

@@ -18,7 +18,7 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producer_state import ANY_PRODUCER, NO_PRODUCER
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.record_batch import parse_header
+from klamm.proto.records.batch import parse_header
 
 MARKER = f"{DIRECTORY}/{OFFSET_GAPS}"
 

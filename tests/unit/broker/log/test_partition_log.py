@@ -18,7 +18,7 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.record_batch import batches, check_batch, parse_header
+from klamm.proto.records.batch import batches, check_batch, parse_header
 
 DAY_MS = 86_400_000
 

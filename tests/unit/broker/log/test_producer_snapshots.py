@@ -15,7 +15,7 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producer_state import ProducerStates
 from klamm.broker.log.segments.segment import Segment
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import RecordBatchHeader
+from klamm.proto.records.batch import RecordBatchHeader
 
 DISTANCE = 2_000
 LARGE = LogConfig(index_interval_bytes=500)

@@ -18,7 +18,7 @@ from klamm.broker.log.errors import CorruptFileError
 from klamm.broker.log.producer_state import ANY_PRODUCER, NO_PRODUCER, ProducerStates
 from klamm.proto.errors import InvalidProducerEpochError, InvalidRecordError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import TRANSACTIONAL_FLAG, RecordBatchHeader, parse_header
+from klamm.proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, parse_header
 
 LAST = 2**31 - 1
 

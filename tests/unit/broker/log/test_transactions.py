@@ -20,7 +20,7 @@ from klamm.proto.errors import (
     TransactionCoordinatorFencedError,
 )
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerId
-from klamm.proto.record_batch import batches, parse_header
+from klamm.proto.records.batch import batches, parse_header
 
 
 @pytest.fixture

@@ -13,10 +13,10 @@ from klamm.broker.membership.cut_off import CutOffWatch
 from klamm.broker.replication.streams.service import ReplicationServicer
 from klamm.cluster.broker import BrokerRegistration
 from klamm.cluster.image import Endpoint, MetadataImage
-from klamm.proto.channels import broker_server
 from klamm.proto.identifiers import GRPC_LISTENER, BrokerEpoch, BrokerId
-from klamm.proto.node_network import TCP
 from klamm.proto.replication_pb2_grpc import add_ReplicationServicer_to_server
+from klamm.proto.transport.channels import broker_server
+from klamm.proto.transport.node_network import TCP
 
 OWN = BrokerId(1)
 SILENT, WELL = False, True

@@ -8,7 +8,7 @@ from klamm.broker.log.producer_state import ProducerStates
 from klamm.broker.replication.refused_batches import FORGOTTEN_AFTER_MS, GIVEN_UP_AFTER_MS, REFUSED_MAX, RefusedBatches
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch
-from klamm.proto.record_batch import RecordBatchHeader, parse_header
+from klamm.proto.records.batch import RecordBatchHeader, parse_header
 
 LAST = 2**31 - 1
 REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS

@@ -26,7 +26,7 @@ from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.proto.command_pb2 import AlterPartitionReassignmentsCommand, Command, ReassignablePartition
 from klamm.proto.errors import ErrorCode, InvalidRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
-from klamm.proto.record_batch import batches, parse_header
+from klamm.proto.records.batch import batches, parse_header
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 from simulator.worlds.replication_oracles import whole_log
 

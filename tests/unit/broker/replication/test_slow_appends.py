@@ -18,8 +18,8 @@ from klamm.broker.replication.slow_appends import Appended, Outcomes, SlowAppend
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.identifiers import TopicId
-from klamm.proto.record_batch import RecordBatchHeader, check_batch
-from klamm.proto.record_compression import produced_records_of
+from klamm.proto.records.batch import RecordBatchHeader, check_batch
+from klamm.proto.records.compression import produced_records_of
 
 BATCH = bytes(record_batch(compression=3))
 GZIP = TopicConfig.resolve({"compression.type": "gzip"})

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from uuid import UUID
 
-from klamm.broker.rpc.description import leader_hint, list_reassignments
+from klamm.broker.membership.reassignments import list_reassignments
+from klamm.broker.rpc.description import leader_hint
 from klamm.broker.rpc.metadata_description import MetadataDescriptions
 from klamm.cluster.image import MetadataImage
 from klamm.proto.broker_pb2 import MetadataResponse

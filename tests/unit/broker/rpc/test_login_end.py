@@ -33,9 +33,9 @@ from klamm.proto.broker_pb2 import (
     ProducerHeartbeat,
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub
-from klamm.proto.channels import client_channel
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
+from klamm.proto.transport.channels import client_channel
 from unit.broker.rpc.test_logins import PASSWORD, SASL, USER, Served, Stranger, login_of, refusal, run, token_of
 
 

@@ -35,21 +35,21 @@ from klamm.client.network.transport import translate
 from klamm.client.producer import Producer
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.standard_services import add_standard_services
-from klamm.cluster.process.tls_keys import TlsConfig
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.proto import channels
+from klamm.cluster.settings.tls_keys import TlsConfig
 from klamm.proto.broker_pb2 import (
     DescribeClusterRequest,
     LoginRequest,
     ProduceRequest,
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
-from klamm.proto.channels import broker_server, client_channel, open_port
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
 from klamm.proto.errors import ErrorCode, NetworkError, RequestTimedOutError, SaslAuthenticationFailedError
-from klamm.proto.login_metadata import LoginMessage
-from klamm.proto.tls.authority import CertificateAuthority
-from klamm.proto.tls.certificates import TlsFiles
+from klamm.proto.transport import channels
+from klamm.proto.transport.channels import broker_server, client_channel, open_port
+from klamm.proto.transport.login_metadata import LoginMessage
+from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.proto.transport.tls.certificates import TlsFiles
 
 USER, PASSWORD = "ann,=", "secret"
 MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")

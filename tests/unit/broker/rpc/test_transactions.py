@@ -16,8 +16,8 @@ from klamm.cluster.security.authorization import Authorization
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.record_batch import batches
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.batch import batches
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.transactional_replicas import ObedientCoordinator
 
 CALL: Any = Call()

@@ -41,7 +41,7 @@ from klamm.proto.identifiers import (
     TopicId,
     TopicPartition,
 )
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 NONE = ErrorCode.NONE
 NAME = "payments"

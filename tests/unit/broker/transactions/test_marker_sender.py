@@ -18,7 +18,7 @@ from klamm.broker.transactions.requests import TransactionPartition
 from klamm.cluster.image import MetadataImage
 from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 OWN = BrokerId(1)
 

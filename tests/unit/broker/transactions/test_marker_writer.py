@@ -11,7 +11,7 @@ from klamm.broker.transactions.marker_writer import OFFSETS_TOPIC, TRANSACTIONS_
 from klamm.broker.transactions.requests import TransactionPartition
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 NONE, UNKNOWN_EPOCH = ErrorCode.NONE, ErrorCode.UNKNOWN_LEADER_EPOCH
 

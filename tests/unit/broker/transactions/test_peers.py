@@ -31,7 +31,7 @@ from klamm.proto.identifiers import (
     TopicId,
     TopicPartition,
 )
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 from klamm.proto.transactions_pb2_grpc import add_TransactionsServicer_to_server
 
 PEER = BrokerId(2)

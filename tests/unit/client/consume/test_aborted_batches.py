@@ -8,9 +8,9 @@ import pytest
 from klamm.client.consume.positions import EARLIEST, Checkpoint, PartitionPosition
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.record_batch import set_offset_and_epoch
-from klamm.proto.record_codec import build_batch, new_builder, set_producer
-from klamm.proto.transaction_marker import TransactionMarker, encode_marker
+from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.records.codec import build_batch, new_builder, set_producer
+from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
 from unit.client.consume.test_positions import at, taken
 
 

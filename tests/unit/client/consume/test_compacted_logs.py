@@ -10,8 +10,8 @@ import pytest
 from harness.keyed_logs import CleanedDisk, Record, append_keyed, records
 from klamm.client.consume.positions import BatchReader, PartitionPosition
 from klamm.proto.identifiers import Offset, TopicPartition
-from klamm.proto.record_batch import RecordBatchHeader, batches
-from klamm.proto.record_codec import crc_is_right, decode_errors, read_batch
+from klamm.proto.records.batch import RecordBatchHeader, batches
+from klamm.proto.records.codec import crc_is_right, decode_errors, read_batch
 
 
 class Reader(BatchReader):

@@ -9,8 +9,8 @@ import pytest
 from klamm.client.consume.positions import EARLIEST, LATEST, BatchReader, PartitionPosition
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.record_batch import RecordBatchHeader, set_offset_and_epoch
-from klamm.proto.record_codec import build_batch, crc_is_right, decode_errors, new_builder, read_batch
+from klamm.proto.records.batch import RecordBatchHeader, set_offset_and_epoch
+from klamm.proto.records.codec import build_batch, crc_is_right, decode_errors, new_builder, read_batch
 
 
 class Reader(BatchReader):

@@ -11,9 +11,9 @@ import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client.network import transport
 from klamm.client.structs import BrokerAddress
-from klamm.proto import channels
 from klamm.proto.broker_pb2 import MetadataRequest
 from klamm.proto.errors import NetworkError, UnknownServerError
+from klamm.proto.transport import channels
 
 
 class Relay:

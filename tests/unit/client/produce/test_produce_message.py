@@ -6,7 +6,7 @@ import pytest
 from harness.record_batches import record_batch
 from klamm.client.produce.produce_message import produce_message
 from klamm.proto.broker_pb2 import PartitionProduceRequest, ProduceRequest
-from klamm.proto.record_codec import set_producer
+from klamm.proto.records.codec import set_producer
 
 
 @pytest.mark.parametrize("sizes", [[], [1], [127, 128], [300, 70_000, 3_000_000]])

@@ -23,7 +23,7 @@ from klamm.proto.command_pb2 import (
 )
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.metadata_pb2 import Endpoint
-from klamm.proto.record_batch import batches
+from klamm.proto.records.batch import batches
 
 TOPIC_ID = UUID(int=9)
 HOUR_MS = 3_600_000

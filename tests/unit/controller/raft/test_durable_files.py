@@ -12,7 +12,7 @@ import pytest
 from klamm.cluster.process.file_system import DiskSpace, RealFileSystem
 from klamm.controller.raft import durable_files
 from klamm.controller.raft.durable_files import DiskFiles, SpareSpace
-from klamm.proto.record_batch import Buffer
+from klamm.proto.records.batch import Buffer
 
 NOBODY = 65534
 

@@ -15,12 +15,11 @@ import pytest
 import typer
 from harness.fake_broker import FakeCluster
 from klamm import __version__
-from klamm.client.cli import groups as cli_groups
-from klamm.client.cli import topics as cli_topics
-from klamm.client.cli.output import client_errors
 from klamm.client.network.loop_thread import loop_thread
 from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import WAY_OUT
+from klamm.deploy.cli import groups as cli_groups
+from klamm.deploy.cli import topics as cli_topics
 from klamm.deploy.cli.app import main
 from klamm.deploy.cli.console import listen
 from klamm.deploy.machine.cluster_processes import ClusterProcesses
@@ -29,6 +28,7 @@ from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
 from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
+from klamm.deploy.terminal.output import client_errors
 from klamm.proto.broker_pb2 import ProducerHeartbeat
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from harness.klamm_command import run_klamm
-from klamm.cluster.process.node_network_keys import network_with_certificates
+from klamm.cluster.settings.node_network_keys import network_with_certificates
 from klamm.proto.errors import KafkaConfigurationError
-from klamm.proto.node_identity import NodeRole
+from klamm.proto.transport.node_identity import NodeRole
 
 
 def certs(folder: Path, *arguments: str, code: int = 0) -> str:

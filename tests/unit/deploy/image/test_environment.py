@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import pytest
 from klamm.broker.config import BrokerConfig
-from klamm.cluster.process.node_config import parse_properties
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import NodeSettings, node_settings
 from klamm.deploy.node.config import CombinedConfig

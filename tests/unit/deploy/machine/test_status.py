@@ -8,9 +8,9 @@ from pathlib import Path
 
 import klamm
 import pytest
-from klamm.client.cli import output
 from klamm.deploy.machine.cluster_status import ClusterStatus, NodeStatus, TopicStatus
-from klamm.deploy.tables import print_nodes, print_status
+from klamm.deploy.terminal import output
+from klamm.deploy.terminal.tables import print_nodes, print_status
 
 
 def _controller(**changes: object) -> NodeStatus:

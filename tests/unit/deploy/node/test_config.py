@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from klamm.cluster.process.node_config import Address
+from klamm.cluster.settings.node_config import Address
 from klamm.deploy.node.config import CombinedConfig
 from klamm.proto.errors import KafkaConfigurationError
 

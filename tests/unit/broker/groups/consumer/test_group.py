@@ -21,7 +21,6 @@ from klamm.broker.coordination.batches import batch_size_bytes
 from klamm.broker.coordination.effects import Append, Reply, Ticket
 from klamm.broker.groups.consumer.change import GroupChange
 from klamm.broker.groups.consumer.group import ConsumerGroup
-from klamm.broker.groups.consumer.heartbeat_pace import SHORTEST_MS
 from klamm.broker.groups.consumer.records import (
     ConsumerGroupCurrentMemberAssignmentKey,
     ConsumerGroupCurrentMemberAssignmentValue,
@@ -37,6 +36,7 @@ from klamm.broker.groups.group_request import (
     OffsetCommitRequest,
     OffsetToCommit,
 )
+from klamm.broker.groups.modern.heartbeat_pace import SHORTEST_MS
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset
 

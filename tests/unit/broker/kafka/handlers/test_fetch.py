@@ -19,7 +19,7 @@ from klamm.broker.kafka.outbox import UnsentAnswers
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import BrokerId, Offset
-from klamm.proto.record_batch import batches
+from klamm.proto.records.batch import batches
 from klamm.proto.replication_pb2 import ReplicaPartitionData
 
 VERSIONS = versions_of("fetch")

@@ -21,8 +21,8 @@ from klamm.broker.replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.produce import Appender
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import RecordBatchHeader, batches, check_batch
-from klamm.proto.record_compression import DECOMPRESSED_BYTES_MAX
+from klamm.proto.records.batch import RecordBatchHeader, batches, check_batch
+from klamm.proto.records.compression import DECOMPRESSED_BYTES_MAX
 
 MANY = 20_000
 LARGE = bytes(keyed_batch([(b"key", b"value " * 20_000)], timestamp=1_700_000_000_000))

@@ -9,9 +9,9 @@ from harness.kafka_client import produce_one
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does
 from harness.strange_batches import COMPACTED, INVALID_RECORD, INVALID_TIMESTAMP, NONE, STRANGE, batch, record
 from klamm.proto.identifiers import Offset, TopicPartition
-from klamm.proto.record_batch import batches, check_batch, parse_header
-from klamm.proto.record_compression import records_of
-from klamm.proto.record_scan import scan_records
+from klamm.proto.records.batch import batches, check_batch, parse_header
+from klamm.proto.records.compression import records_of
+from klamm.proto.records.scan import scan_records
 
 
 def stored(broker: OneBroker, topic: str, offset: int) -> bytes:

@@ -25,7 +25,7 @@ from klamm.broker.transactions.requests import (
 )
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 FENCED = ErrorCode.PRODUCER_FENCED
 ONGOING = TransactionDescription(

@@ -13,7 +13,7 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does
 from harness.record_batches import record_batch
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
-from klamm.proto.transaction_marker import TransactionMarker
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.transactional_replicas import ObedientCoordinator
 
 PRODUCE_VERSIONS = versions_of("produce")

@@ -7,7 +7,7 @@ from harness.keyed_logs import Pair, keyed_batch
 from klamm.broker.log.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch
 from klamm.broker.log.compaction.offset_map import OffsetMap, short_key
 from klamm.proto.errors import CorruptRecordError
-from klamm.proto.record_batch import (
+from klamm.proto.records.batch import (
     COMPRESSION_NAMES,
     CONTROL_FLAG,
     DELETE_HORIZON_FLAG,
@@ -16,7 +16,7 @@ from klamm.proto.record_batch import (
     parse_header,
     set_log_append_time,
 )
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.codec import read_batch
 
 NOW_MS = 50_000
 RETENTION_MS = 1_000

@@ -31,7 +31,7 @@ from klamm.broker.log.producer_state import ANY_PRODUCER
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition, TopicPartition
-from klamm.proto.record_batch import batches, check_batch
+from klamm.proto.records.batch import batches, check_batch
 
 DAY_MS = 86_400_000
 

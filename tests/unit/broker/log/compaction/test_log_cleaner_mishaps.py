@@ -25,7 +25,7 @@ from klamm.broker.log.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.compaction.offset_map import OffsetMap
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
-from klamm.proto.record_batch import HEADER_SIZE, parse_header
+from klamm.proto.records.batch import HEADER_SIZE, parse_header
 
 DAY_MS = 86_400_000
 

@@ -16,7 +16,7 @@ from klamm.broker.log.open_transactions import AbortMarker
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.errors import InvalidProducerEpochError
 from klamm.proto.identifiers import Offset
-from klamm.proto.record_batch import DELETE_HORIZON_FLAG, RecordBatchHeader
+from klamm.proto.records.batch import DELETE_HORIZON_FLAG, RecordBatchHeader
 
 DAY_MS = 86_400_000
 SMALL = replace(COMPACTED, segment_bytes=300)

@@ -22,9 +22,9 @@ from klamm.broker.replication.batches.prepared_batch import (
 from klamm.broker.replication.batches.record_validation import InvalidRecordsError
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import InvalidRecordError, KafkaError
-from klamm.proto.record_batch import HEADER_SIZE, check_batch
-from klamm.proto.record_codec import read_batch
-from klamm.proto.record_compression import produced_records_of
+from klamm.proto.records.batch import HEADER_SIZE, check_batch
+from klamm.proto.records.codec import read_batch
+from klamm.proto.records.compression import produced_records_of
 
 PLAIN = TopicConfig.resolve({})
 COMPACTED = TopicConfig.resolve({"cleanup.policy": "compact"})

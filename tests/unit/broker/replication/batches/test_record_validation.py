@@ -11,7 +11,7 @@ from klamm.broker.replication.batches.batch_preparation import prepare
 from klamm.broker.replication.batches.record_validation import NO_KEY, InvalidRecordsError, InvalidTimestampsError
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import InvalidRecordError
-from klamm.proto.record_batch import DELETE_HORIZON_FLAG, check_batch
+from klamm.proto.records.batch import DELETE_HORIZON_FLAG, check_batch
 
 NOW_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000

@@ -6,8 +6,8 @@ import pytest
 from harness.keyed_logs import keyed_batch
 from klamm.broker.replication.batches.topic_compression import needs_recompression, recompress
 from klamm.proto.errors import CorruptRecordError
-from klamm.proto.record_batch import COMPRESSION_NAMES, check_batch
-from klamm.proto.record_codec import read_batch
+from klamm.proto.records.batch import COMPRESSION_NAMES, check_batch
+from klamm.proto.records.codec import read_batch
 
 PAIRS = [(b"key%d" % index, b"value " * 20) for index in range(50)]
 TYPES = ["uncompressed", *COMPRESSION_NAMES[1:]]

@@ -23,13 +23,13 @@ from klamm.broker.replication.streams.service import ReplicationServicer, _OpenS
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.log_format import is_to_be_told
 from klamm.cluster.process.system_clock import SystemClock
-from klamm.proto.channels import broker_server
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.metadata_pb2 import Endpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPosition
 from klamm.proto.replication_pb2_grpc import ReplicationStub, add_ReplicationServicer_to_server
+from klamm.proto.transport.channels import broker_server
 
 TOPIC_ID = UUID(int=77).bytes
 PARTITIONS = 3

@@ -12,7 +12,7 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition_request import FetchOutcome
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, TopicPartition
-from klamm.proto.record_batch import batches
+from klamm.proto.records.batch import batches
 from simulator.worlds.transactional_replicas import TransactionalReplicas
 
 Test = Callable[[TransactionalReplicas], Awaitable[None]]

@@ -17,7 +17,7 @@ from klamm.broker.security.sasl.credentials import Credentials
 from klamm.broker.security.sasl.exchange import Answer, Login, LoginError
 from klamm.broker.security.sasl.plain import PasswordChecker, PlainExchange
 from klamm.broker.security.sasl.scram import ScramExchange
-from klamm.client.security_admin import AsyncSecurityAdmin
+from klamm.client.admin.security import AsyncSecurityAdmin
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import cluster_record, scram_credential_record
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism

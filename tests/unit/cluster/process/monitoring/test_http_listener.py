@@ -13,7 +13,7 @@ from klamm.cluster.process.monitoring.config import MonitoringConfig
 from klamm.cluster.process.monitoring.http_listener import CONNECTIONS_MAX, HttpListener, HttpListenerError
 from klamm.cluster.process.monitoring.metrics import Family, Kind, Sample, gauge, label
 from klamm.cluster.process.monitoring.monitor import Monitor
-from klamm.cluster.process.node_config import Address
+from klamm.cluster.settings.node_config import Address
 
 ANYWHERE = Address("127.0.0.1", 0)
 

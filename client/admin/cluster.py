@@ -1,0 +1,507 @@
+"""Admin and AsyncAdmin manage topics, configuration, leaders, replicas and groups. Their names follow kafka-python's
+admin client.
+
+Any broker accepts all of these calls and forwards them to the active controller. If a broker cannot be reached, the
+call is sent to another one. If the cluster refuses a request, the call raises the KafkaError that matches its response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from functools import wraps
+from types import TracebackType
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from uuid import UUID, uuid4
+
+from ...proto import broker_pb2 as pb
+from ...proto import command_pb2 as cmd
+from ...proto.errors import ErrorCode, IllegalStateError, KafkaError, error_for
+from ...proto.identifiers import TopicPartition
+from ..config import admin_config
+from ..network.cluster_client import ClusterClient
+from ..network.every_broker import ask_every_broker
+from ..network.loop_thread import loop_thread
+from ..network.metadata_cache import broker_info, partition_info
+from ..network.quorum import quorum_info
+from ..structs import (
+    ClusterInfo,
+    ConfigEntry,
+    ConfigResource,
+    ConfigResourceType,
+    CreatedTopic,
+    LogDirInfo,
+    NewPartitions,
+    NewTopic,
+    Partition,
+    Reassignment,
+    TopicInfo,
+    UpgradeType,
+)
+from .groups import AsyncGroupAdmin
+from .security import AsyncSecurityAdmin
+from .transactions import AsyncTransactionAdmin
+
+Result = TypeVar("Result")
+Arguments = ParamSpec("Arguments")
+
+_READS: Final = frozenset({"GetMetadata", "DescribeCluster", "DescribeConfigs", "ListPartitionReassignments"})
+_READ_ATTEMPT_MS: Final = 3000
+_CALL_MARGIN_MS: Final = 2000
+"""Added to the timeout that the broker gets, so that its response, which has more details, arrives before the client
+gives up.
+"""
+
+
+class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
+    """The admin client for asyncio. It is bound to the event loop that first uses it."""
+
+    def __init__(self, **arguments: Any) -> None:
+        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        self._config = admin_config(arguments)
+        self._cluster: ClusterClient | None = None
+        self._closed = False
+
+    @property
+    def _login_mechanism(self) -> str | None:
+        return self._config.sasl_mechanism
+
+    async def create_topics(
+        self, new_topics: Iterable[NewTopic], timeout_ms: int | None = None, validate_only: bool = False
+    ) -> list[CreatedTopic]:
+        """Creates topics. Returns when the broker that was asked knows them.
+
+        :raises TopicAlreadyExistsError, InvalidTopicError, InvalidReplicationFactorError, ...: for the first topic that
+            failed; the others may have been created
+        """
+        command = cmd.CreateTopicsCommand(
+            topics=[_creatable(topic) for topic in new_topics], validate_only=validate_only
+        )
+        response = await self._call("CreateTopics", pb.CreateTopicsRequest(command=command), timeout_ms)
+        _raise_first((topic.name, topic) for topic in response.result.topics)
+        return [_created(topic) for topic in response.result.topics]
+
+    async def delete_topics(self, topics: Iterable[str], timeout_ms: int | None = None) -> None:
+        """Deletes topics and all their records. :raises UnknownTopicOrPartitionError: a topic does not exist"""
+        command = cmd.DeleteTopicsCommand(topics=[cmd.TopicReference(name=name) for name in topics])
+        response = await self._call("DeleteTopics", pb.DeleteTopicsRequest(command=command), timeout_ms)
+        _raise_first((topic.name, topic) for topic in response.result.topics)
+
+    async def create_partitions(
+        self,
+        topic_partitions: Mapping[str, NewPartitions | int],
+        timeout_ms: int | None = None,
+        validate_only: bool = False,
+    ) -> None:
+        """Adds partitions to topics. New records may then go to other partitions than before, even with the same key.
+
+        :raises InvalidPartitionsError: the new number of partitions is not valid
+        """
+        command = cmd.CreatePartitionsCommand(validate_only=validate_only)
+        for name, wanted in topic_partitions.items():
+            new = NewPartitions(wanted) if isinstance(wanted, int) else wanted
+            command.topics.append(
+                cmd.CreatePartitionsTopic(
+                    name=name,
+                    count=new.total_count,
+                    assignments=[cmd.ReplicaAssignment(broker_ids=ids) for ids in new.new_assignments],
+                )
+            )
+        response = await self._call("CreatePartitions", pb.CreatePartitionsRequest(command=command), timeout_ms)
+        _raise_first((topic.name, topic) for topic in response.result.topics)
+
+    async def list_topics(self) -> list[str]:
+        """Returns the names of all topics, sorted."""
+        return sorted(topic.name for topic in (await self._metadata(None)).topics)
+
+    async def describe_topics(
+        self, topics: Iterable[str] | None = None, *, broker_id: int | None = None
+    ) -> list[TopicInfo]:
+        """Returns topics and their partitions, by default all. With `broker_id`, as this broker sees them: one that is
+        cut off has old information.
+
+        :raises UnknownTopicOrPartitionError: one does not exist
+        """
+        names = None if topics is None else list(topics)
+        response = await self._metadata(names, broker_id)
+        described = []
+        for topic in sorted(response.topics, key=lambda entry: entry.name):
+            code = ErrorCode.of(topic.error_code)
+            if code is not ErrorCode.NONE:
+                raise error_for(code, f"topic {topic.name!r}: {code.message}")
+            partitions = sorted(topic.partitions, key=lambda entry: entry.partition)
+            infos = tuple(partition_info(topic.name, entry) for entry in partitions)
+            described.append(TopicInfo(topic.name, UUID(bytes=topic.topic_id), topic.is_internal, infos))
+        return described
+
+    async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:
+        """Returns all brokers, including fenced ones, and the metadata quorum. With `broker_id`, as this broker sees
+        them.
+        """
+        response = await self._call("DescribeCluster", pb.DescribeClusterRequest(), None, broker_id)
+        quorum = quorum_info(response.quorum) if response.HasField("quorum") else None
+        return ClusterInfo(
+            cluster_id=response.cluster_id,
+            controller_id=quorum.active_controller_id if quorum is not None else None,
+            brokers=tuple(sorted(broker_info(broker) for broker in response.brokers)),
+            quorum=quorum,
+            metadata_end_offset=response.metadata_end_offset,
+            metadata_version=response.metadata_version,
+            metadata_version_max=response.metadata_version_max,
+        )
+
+    async def describe_configs(
+        self, config_resources: Iterable[ConfigResource]
+    ) -> dict[ConfigResource, list[ConfigEntry]]:
+        """Returns the settings and where each value comes from. :raises KafkaError: the topic or broker does not
+        exist
+        """
+        wanted = list(config_resources)
+        found: dict[ConfigResource, Any] = {}
+        # Each broker describes only itself. Any of them describes everything else.
+        for broker_id in dict.fromkeys(map(_broker_of, wanted)):
+            resources = [resource for resource in wanted if _broker_of(resource) == broker_id]
+            request = pb.DescribeConfigsRequest(
+                resources=[
+                    pb.ConfigResource(
+                        resource_type=int(resource.resource_type),  # type: ignore[arg-type]
+                        resource_name=resource.name,
+                        keys=list(resource.configs),
+                    )
+                    for resource in resources
+                ]
+            )
+            response = await self._call("DescribeConfigs", request, None, broker_id)
+            _raise_first((answer.resource_name, answer) for answer in response.resources)
+            found.update(zip(resources, response.resources, strict=True))
+        return {
+            resource: [
+                ConfigEntry(entry.name, entry.value, entry.source, entry.read_only, entry.documentation, entry.type)
+                for entry in found[resource].configs
+            ]
+            for resource in wanted
+        }
+
+    async def alter_configs(
+        self,
+        config_resources: Iterable[ConfigResource],
+        timeout_ms: int | None = None,
+        validate_only: bool = False,
+    ) -> None:
+        """Changes the given settings and leaves all others as they are (KIP-339). A value of None resets a setting to
+        its default.
+
+        :raises InvalidConfigurationError: a setting is unknown, or its value is not valid
+        """
+        command = cmd.IncrementalAlterConfigsCommand(validate_only=validate_only)
+        for resource in config_resources:
+            entries = [
+                cmd.AlterableConfig(name=key, operation=cmd.ALTER_CONFIG_DELETE)
+                if value is None
+                else cmd.AlterableConfig(name=key, operation=cmd.ALTER_CONFIG_SET, value=value)
+                for key, value in resource.configs.items()
+            ]
+            command.resources.append(
+                cmd.AlterConfigsResource(
+                    resource_type=int(resource.resource_type),  # type: ignore[arg-type]
+                    resource_name=resource.name,
+                    configs=entries,
+                )
+            )
+        request = pb.IncrementalAlterConfigsRequest(command=command)
+        response = await self._call("IncrementalAlterConfigs", request, timeout_ms)
+        _raise_first((answer.resource_name, answer) for answer in response.result.resources)
+
+    async def elect_leaders(
+        self,
+        partitions: Collection[Partition] | None = None,
+        *,
+        unclean: bool = False,
+        timeout_ms: int | None = None,
+    ) -> dict[TopicPartition, KafkaError | None]:
+        """Makes the preferred replicas leaders again, by default of all partitions. Returns the result for each
+        partition.
+
+        With `unclean=True`, a replica that may lack acknowledged records can become leader if no other is available.
+        """
+        command = cmd.ElectLeadersCommand(
+            election_type=cmd.ELECTION_UNCLEAN if unclean else cmd.ELECTION_PREFERRED,
+            partitions=_references(partitions or ()),
+            all_partitions=partitions is None,
+        )
+        response = await self._call("ElectLeaders", pb.ElectLeadersRequest(command=command), timeout_ms)
+        return _outcomes(response.result.partitions)
+
+    async def alter_partition_reassignments(
+        self, reassignments: Mapping[Partition, Sequence[int] | None], timeout_ms: int | None = None
+    ) -> None:
+        """Starts to move partitions to other brokers (KIP-455), without waiting for the end. None cancels a move."""
+        command = cmd.AlterPartitionReassignmentsCommand()
+        for (topic, partition), replicas in reassignments.items():
+            command.partitions.append(
+                cmd.ReassignablePartition(
+                    topic=topic, partition=partition, replicas=replicas or (), cancel=replicas is None
+                )
+            )
+        request = pb.AlterPartitionReassignmentsRequest(command=command)
+        response = await self._call("AlterPartitionReassignments", request, timeout_ms)
+        _raise_first((f"{entry.topic}-{entry.partition}", entry) for entry in response.result.partitions)
+
+    async def list_partition_reassignments(
+        self, partitions: Collection[Partition] | None = None
+    ) -> dict[TopicPartition, Reassignment]:
+        """Returns the moves in progress, by default of all partitions."""
+        if partitions is not None and not partitions:
+            return {}
+        request = pb.ListPartitionReassignmentsRequest(partitions=_references(partitions or ()))
+        response = await self._call("ListPartitionReassignments", request, None)
+        found = {}
+        for entry in response.reassignments:
+            topic_partition = TopicPartition(entry.topic, entry.partition)
+            found[topic_partition] = Reassignment(
+                topic_partition, tuple(entry.replicas), tuple(entry.adding_replicas), tuple(entry.removing_replicas)
+            )
+        return found
+
+    async def describe_log_dirs(self) -> dict[int, LogDirInfo]:
+        """Returns the data folder of each running broker, with the sizes of its logs (KIP-113), by broker id."""
+        answers: dict[int, pb.DescribeLogDirsResponse] = await ask_every_broker(
+            self._client(),
+            "DescribeLogDirs",
+            pb.DescribeLogDirsRequest(),
+            "sizes of logs",
+            self._config.request_timeout_ms,
+        )
+        return {
+            broker_id: LogDirInfo(
+                answer.log_dir,
+                answer.total_bytes if answer.total_bytes >= 0 else None,
+                answer.usable_bytes if answer.usable_bytes >= 0 else None,
+                {TopicPartition(log.topic, log.partition): log.size_bytes for log in answer.logs},
+            )
+            for broker_id, answer in answers.items()
+        }
+
+    async def unregister_broker(self, broker_id: int, timeout_ms: int | None = None) -> None:
+        """Removes a broker that will not come back.
+
+        :raises KafkaError: it is running, is unknown, or has the last copy of a partition
+        """
+        response = await self._call("UnregisterBroker", pb.UnregisterBrokerRequest(broker_id=broker_id), timeout_ms)
+        _raise_first([(f"broker {broker_id}", response)])
+
+    async def set_broker_maintenance(self, broker_id: int, in_maintenance: bool, timeout_ms: int | None = None) -> None:
+        """Moves all leaderships away from a broker and keeps them away, until it is called with False.
+
+        The broker goes on copying records, and leads only what no other replica in sync can lead.
+
+        :raises BrokerIdNotRegisteredError: there is no such broker
+        """
+        command = cmd.SetBrokerMaintenanceCommand(broker_id=broker_id, in_maintenance=in_maintenance)
+        await self._call("SetBrokerMaintenance", pb.SetBrokerMaintenanceRequest(command=command), timeout_ms)
+
+    async def update_features(
+        self,
+        metadata_version: int,
+        timeout_ms: int | None = None,
+        validate_only: bool = False,
+        upgrade_type: UpgradeType = UpgradeType.UPGRADE,
+    ) -> None:
+        """Raises `metadata.version`, after every node has the new version of Klamm. Nodes of older versions can then no
+        longer take part. So far no version can be lowered again, whatever the `upgrade_type`.
+
+        :raises InvalidUpdateVersionError: a controller does not know this level, or it is lower than the present one
+        """
+        command = cmd.UpdateFeaturesCommand(
+            metadata_version=metadata_version, validate_only=validate_only, upgrade_type=upgrade_type
+        )
+        await self._call("UpdateFeatures", pb.UpdateFeaturesRequest(command=command), timeout_ms)
+
+    async def add_controller(self, controller_id: int, timeout_ms: int | None = None) -> None:
+        """Gives a vote to a controller that was started to join the cluster (KIP-853). It first copies the metadata.
+
+        :raises DuplicateVoterError: it already has a vote
+        :raises ResourceNotFoundError: no such controller follows the metadata
+        :raises UnsupportedVersionError: `update_features` must be called first
+        """
+        command = cmd.AddControllerCommand(controller_id=controller_id)
+        await self._call("AddController", pb.AddControllerRequest(command=command), timeout_ms)
+
+    async def remove_controller(self, controller_id: int, timeout_ms: int | None = None) -> None:
+        """Takes away a controller's vote, whether it runs or not. If it is the active one, another takes over first.
+
+        :raises VoterNotFoundError: it has no vote
+        :raises PolicyViolationError: too few of the others are running
+        :raises UnsupportedVersionError: `update_features` must be called first
+        """
+        command = cmd.RemoveControllerCommand(controller_id=controller_id)
+        await self._call("RemoveController", pb.RemoveControllerRequest(command=command), timeout_ms)
+
+    async def check_connection(self) -> None:
+        """:raises NodeNotReadyError: no broker responds; the message lists the addresses that were tried"""
+        await self._client().refresh()
+
+    async def close(self) -> None:
+        """Closes the connections. A second call does nothing."""
+        self._closed = True
+        if self._cluster is not None:
+            cluster, self._cluster = self._cluster, None
+            await cluster.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def _metadata(self, names: list[str] | None, broker_id: int | None = None) -> pb.MetadataResponse:
+        request = pb.MetadataRequest(topics=names or (), all_topics=names is None)
+        response: pb.MetadataResponse = await self._call("GetMetadata", request, None, broker_id)
+        return response
+
+    async def _call(self, name: str, request: Any, timeout_ms: int | None, broker_id: int | None = None) -> Any:
+        """Sends a request to one broker, or to any that responds."""
+        timeout_ms = self._config.request_timeout_ms if timeout_ms is None else timeout_ms
+        if hasattr(request, "timeout_ms"):
+            request.timeout_ms = timeout_ms
+        if hasattr(request, "request_id"):
+            # A broker may carry out the request and then fail; the next one recognizes the id.
+            request.request_id = uuid4().bytes
+        if broker_id is not None:
+            await self._client().refresh()
+            return await self._client().call_broker(broker_id, name, request, timeout_ms)
+        # Requests that change nothing can be sent to a second broker if the first one is slow.
+        attempt_ms = _READ_ATTEMPT_MS if name in _READS else None
+        return await self._client().call_any(name, request, timeout_ms + _CALL_MARGIN_MS, attempt_ms=attempt_ms)
+
+    def _client(self) -> ClusterClient:
+        if self._closed:
+            raise IllegalStateError("the admin client is closed; create a new one")
+        if self._cluster is None:
+            self._cluster = ClusterClient(self._config)
+        return self._cluster
+
+
+def _broker_of(resource: ConfigResource) -> int | None:
+    """The broker that a resource stands for; None for topics, and for the defaults of all brokers."""
+    is_one = resource.resource_type == ConfigResourceType.BROKER and resource.name.isdecimal()
+    return int(resource.name) if is_one else None
+
+
+def _blocking(
+    method: Callable[Concatenate[AsyncAdmin, Arguments], Coroutine[Any, Any, Result]],
+) -> Callable[Concatenate[Admin, Arguments], Result]:
+    """Returns the same method for threads, with its signature and documentation."""
+
+    @wraps(method)
+    def call(admin: Admin, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+        return admin._thread.run(method(admin._admin, *args, **kwargs))
+
+    call.__module__, call.__qualname__ = __name__, f"Admin.{method.__name__}"
+    return call
+
+
+class Admin:
+    """The admin client for threads. Its methods are those of `AsyncAdmin`."""
+
+    def __init__(self, **arguments: Any) -> None:
+        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        self._admin = AsyncAdmin(**arguments)
+        self._thread = loop_thread()
+
+    create_topics = _blocking(AsyncAdmin.create_topics)
+    delete_topics = _blocking(AsyncAdmin.delete_topics)
+    create_partitions = _blocking(AsyncAdmin.create_partitions)
+    list_topics = _blocking(AsyncAdmin.list_topics)
+    describe_topics = _blocking(AsyncAdmin.describe_topics)
+    describe_cluster = _blocking(AsyncAdmin.describe_cluster)
+    describe_configs = _blocking(AsyncAdmin.describe_configs)
+    alter_configs = _blocking(AsyncAdmin.alter_configs)
+    elect_leaders = _blocking(AsyncAdmin.elect_leaders)
+    alter_partition_reassignments = _blocking(AsyncAdmin.alter_partition_reassignments)
+    list_partition_reassignments = _blocking(AsyncAdmin.list_partition_reassignments)
+    describe_log_dirs = _blocking(AsyncAdmin.describe_log_dirs)
+    unregister_broker = _blocking(AsyncAdmin.unregister_broker)
+    set_broker_maintenance = _blocking(AsyncAdmin.set_broker_maintenance)
+    update_features = _blocking(AsyncAdmin.update_features)
+    add_controller = _blocking(AsyncAdmin.add_controller)
+    remove_controller = _blocking(AsyncAdmin.remove_controller)
+    check_connection = _blocking(AsyncAdmin.check_connection)
+
+    list_consumer_groups = _blocking(AsyncAdmin.list_consumer_groups)
+    describe_consumer_groups = _blocking(AsyncAdmin.describe_consumer_groups)
+    list_consumer_group_offsets = _blocking(AsyncAdmin.list_consumer_group_offsets)
+    alter_consumer_group_offsets = _blocking(AsyncAdmin.alter_consumer_group_offsets)
+    delete_consumer_groups = _blocking(AsyncAdmin.delete_consumer_groups)
+    delete_consumer_group_offsets = _blocking(AsyncAdmin.delete_consumer_group_offsets)
+    remove_members_from_consumer_group = _blocking(AsyncAdmin.remove_members_from_consumer_group)
+    list_offsets = _blocking(AsyncAdmin.list_offsets)
+
+    list_transactions = _blocking(AsyncAdmin.list_transactions)
+    describe_transactions = _blocking(AsyncAdmin.describe_transactions)
+    list_open_transactions = _blocking(AsyncAdmin.list_open_transactions)
+    describe_producers = _blocking(AsyncAdmin.describe_producers)
+    abort_transaction = _blocking(AsyncAdmin.abort_transaction)
+    fence_producers = _blocking(AsyncAdmin.fence_producers)
+
+    describe_acls = _blocking(AsyncAdmin.describe_acls)
+    create_acls = _blocking(AsyncAdmin.create_acls)
+    delete_acls = _blocking(AsyncAdmin.delete_acls)
+    describe_user_scram_credentials = _blocking(AsyncAdmin.describe_user_scram_credentials)
+    set_password = _blocking(AsyncAdmin.set_password)
+    delete_password = _blocking(AsyncAdmin.delete_password)
+    export_scram_credentials = _blocking(AsyncAdmin.export_scram_credentials)
+    import_scram_credentials = _blocking(AsyncAdmin.import_scram_credentials)
+    describe_client_quotas = _blocking(AsyncAdmin.describe_client_quotas)
+    alter_client_quotas = _blocking(AsyncAdmin.alter_client_quotas)
+
+    close = _blocking(AsyncAdmin.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+def _creatable(topic: NewTopic) -> cmd.CreatableTopic:
+    assigned = bool(topic.replica_assignments)
+    return cmd.CreatableTopic(
+        name=topic.name,
+        num_partitions=-1 if assigned else topic.num_partitions,
+        replication_factor=-1 if assigned else topic.replication_factor,
+        assignments=[
+            cmd.ReplicaAssignment(partition=partition, broker_ids=ids)
+            for partition, ids in sorted(topic.replica_assignments.items())
+        ],
+        configs=dict(topic.topic_configs),
+    )
+
+
+def _created(topic: cmd.CreatedTopic) -> CreatedTopic:
+    topic_id = UUID(bytes=topic.topic_id) if len(topic.topic_id) == 16 else None
+    return CreatedTopic(topic.name, topic_id, topic.num_partitions, topic.replication_factor)
+
+
+def _references(partitions: Iterable[Partition]) -> list[cmd.TopicPartitionReference]:
+    return [cmd.TopicPartitionReference(topic=topic, partition=partition) for topic, partition in partitions]
+
+
+def _outcomes(partitions: Iterable[cmd.PartitionOutcome]) -> dict[TopicPartition, KafkaError | None]:
+    return {
+        TopicPartition(entry.topic, entry.partition): (
+            error_for(entry.error_code, entry.error_message) if entry.error_code else None
+        )
+        for entry in partitions
+    }
+
+
+def _raise_first(outcomes: Iterable[tuple[str, Any]]) -> None:
+    for name, outcome in outcomes:
+        if outcome.error_code:
+            code = ErrorCode.of(outcome.error_code)
+            message = outcome.error_message or code.message
+            raise error_for(code, f"{name}: {message}" if name and repr(name) not in message else message)

@@ -1,0 +1,313 @@
+"""The methods of Admin and AsyncAdmin for consumer groups.
+
+Requests for a group go to its coordinator, and are repeated if the coordinator changes. A list of all groups combines
+the responses of all brokers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import Final, TypeVar
+
+from ...proto import broker_pb2 as pb
+from ...proto import command_pb2 as cmd
+from ...proto.consumer_protocol import (
+    CONSUMER_PROTOCOL_TYPE,
+    ConsumerProtocolAssignment,
+    ConsumerProtocolError,
+    ConsumerProtocolSubscription,
+)
+from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NonEmptyGroupError, error_for
+from ...proto.identifiers import NONE_ID, TopicPartition
+from ..config import CommonConfig
+from ..consume.group.offset_messages import fetched_offsets, offsets_given, offsets_to_commit
+from ..consume.offset_lookup import look_up_offsets
+from ..network.cluster_client import ClusterClient
+from ..network.coordinator import CoordinatorClient
+from ..network.every_broker import ask_every_broker
+from ..structs import (
+    GivenOffsets,
+    GroupDescription,
+    GroupListing,
+    MemberDescription,
+    OffsetAndMetadata,
+    OffsetAndTimestamp,
+    Partition,
+)
+
+Result = TypeVar("Result")
+
+_AT_ONCE_MAX: Final = 16
+_REMOVAL_TIMEOUT_MS: Final = 6000
+"""A coordinator waits for up to 5 s until the replicas have removed the offsets."""
+_MAYBE_DONE: Final = frozenset(
+    {
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.REQUEST_TIMED_OUT,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,  # also returned if the broker lost its role while it handled the request
+    }
+)
+
+
+class AsyncGroupAdmin:
+    """The methods of AsyncAdmin for consumer groups."""
+
+    _config: CommonConfig
+
+    def _client(self) -> ClusterClient:
+        raise NotImplementedError
+
+    async def list_consumer_groups(
+        self, states: Collection[str] = (), types: Collection[str] = (), *, complete: bool = False
+    ) -> list[GroupListing]:
+        """Returns all groups, or those in some states ("Stable", "Empty", ...) or of some types ("classic",
+        "consumer").
+
+        As in Kafka, groups are left out while they have no coordinator. With `complete`, it waits until all have one.
+
+        :raises KafkaTimeoutError: some had none in time
+        """
+        request = pb.ListGroupsRequest(states=list(states), types=list(types))
+        answers: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
+            self._client(),
+            "ListGroups",
+            request,
+            "groups",
+            self._config.request_timeout_ms,
+            _unserved if complete else lambda _: None,
+        )
+        # While a group moves to another coordinator, both brokers may list it.
+        found = {group.group_id: group for answer in answers.values() for group in answer.groups}
+        return sorted(
+            GroupListing(group.group_id, group.protocol_type, group.state, group.type) for group in found.values()
+        )
+
+    async def describe_consumer_groups(self, group_ids: Iterable[str]) -> dict[str, GroupDescription]:
+        """Returns groups and their members. :raises GroupIdNotFoundError: a group does not exist"""
+        limit = asyncio.Semaphore(_AT_ONCE_MAX)
+
+        async def describe(group_id: str) -> GroupDescription:
+            async with limit:
+                return await self._with_coordinator(group_id, "description", lambda client: _describe(client, group_id))
+
+        names = list(dict.fromkeys(group_ids))
+        return dict(zip(names, await asyncio.gather(*map(describe, names)), strict=True))
+
+    async def list_consumer_group_offsets(
+        self, group_id: str, partitions: Collection[Partition] | None = None
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Returns the committed offsets of a group, for some partitions or all. Partitions without one are left out."""
+        request = pb.OffsetFetchRequest(
+            group_id=group_id, partitions=_references(partitions or ()), all_partitions=partitions is None
+        )
+
+        async def fetch(client: CoordinatorClient) -> dict[TopicPartition, OffsetAndMetadata]:
+            return fetched_offsets(await client.call("OffsetFetch", request))
+
+        return await self._with_coordinator(group_id, "offsets", fetch)
+
+    async def alter_consumer_group_offsets(self, group_id: str, offsets: GivenOffsets) -> None:
+        """Changes the committed offsets of a group, which must have no members and need not exist yet.
+
+        :raises NonEmptyGroupError: it has members; they would not notice the change and would overwrite it
+        """
+        request = pb.OffsetCommitRequest(
+            group_id=group_id, generation_id=NONE_ID, offsets=offsets_to_commit(offsets_given(dict(offsets)))
+        )
+
+        async def commit(client: CoordinatorClient) -> None:
+            response: pb.OffsetCommitResponse = await client.call("OffsetCommit", request)
+            for entry in response.partitions:
+                if entry.error_code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS):
+                    raise NonEmptyGroupError(f"group {group_id!r} has members; stop them first")
+            _raise_partition_errors(response.partitions)
+
+        if request.offsets:
+            await self._with_coordinator(group_id, "commit", commit)
+
+    async def delete_consumer_groups(self, group_ids: Iterable[str]) -> None:
+        """Deletes groups and their committed offsets.
+
+        :raises NonEmptyGroupError, GroupIdNotFoundError: for the first group that failed; those before it are deleted
+        """
+        for group_id in group_ids:
+
+            async def delete(client: CoordinatorClient, group_id: str = group_id) -> None:
+                response: pb.DeleteGroupsResponse = await client.call(
+                    "DeleteGroups", pb.DeleteGroupsRequest(group_ids=[group_id]), _REMOVAL_TIMEOUT_MS
+                )
+                for group in response.groups:
+                    _raise(group.error_code, group.error_message, f"group {group_id!r}")
+
+            await self._remove(group_id, "deletion", delete, gone=ErrorCode.GROUP_ID_NOT_FOUND)
+
+    async def delete_consumer_group_offsets(self, group_id: str, partitions: Collection[Partition]) -> None:
+        """Deletes the committed offsets of a group for these partitions (KIP-496).
+
+        :raises GroupSubscribedToTopicError: members read the topic
+        :raises GroupIdNotFoundError: the group does not exist
+        """
+        request = pb.OffsetDeleteRequest(group_id=group_id, partitions=_references(partitions))
+
+        async def delete(client: CoordinatorClient) -> None:
+            response: pb.OffsetDeleteResponse = await client.call("OffsetDelete", request)
+            _raise(response.error_code, "", f"group {group_id!r}")
+            _raise_partition_errors(response.partitions)
+
+        await self._with_coordinator(group_id, "deletion of offsets", delete)
+
+    async def remove_members_from_consumer_group(
+        self,
+        group_id: str,
+        member_ids: Collection[str] | None = None,
+        group_instance_ids: Collection[str] = (),
+        reason: str = "removed by an administrator",
+    ) -> None:
+        """Removes members by their ids, or static members by their instance ids (KIP-345), by default all. A member
+        that is still running joins again as soon as it notices.
+
+        :raises UnknownMemberIdError: there is no such member
+        """
+        if member_ids is None and not group_instance_ids:
+            described = (await self.describe_consumer_groups([group_id]))[group_id]
+            member_ids = [member.member_id for member in described.members if member.group_instance_id is None]
+            group_instance_ids = [m.group_instance_id for m in described.members if m.group_instance_id is not None]
+        leaving = [pb.LeavingMember(member_id=member_id, reason=reason) for member_id in member_ids or ()]
+        leaving += [pb.LeavingMember(group_instance_id=name, reason=reason) for name in group_instance_ids]
+        request = pb.LeaveGroupRequest(group_id=group_id, members=leaving)
+
+        async def leave(client: CoordinatorClient) -> None:
+            response: pb.LeaveGroupResponse = await client.call("LeaveGroup", request, _REMOVAL_TIMEOUT_MS)
+            _raise(response.error_code, "", f"group {group_id!r}")
+            for member in response.members:
+                _raise(member.error_code, "", f"member {member.group_instance_id or member.member_id!r}")
+
+        if leaving:
+            await self._remove(group_id, "removal of members", leave, gone=ErrorCode.UNKNOWN_MEMBER_ID)
+
+    async def _remove(
+        self,
+        group_id: str,
+        what: str,
+        attempt: Callable[[CoordinatorClient], Awaitable[None]],
+        *,
+        gone: ErrorCode,
+    ) -> None:
+        """Like `_with_coordinator`, but an attempt may have succeeded without a response. The next one then fails with
+        `gone`.
+        """
+        maybe_done = False
+
+        async def once(client: CoordinatorClient) -> None:
+            nonlocal maybe_done
+            await client.find()  # an error here means that nothing was changed
+            try:
+                await attempt(client)
+            except KafkaError as error:
+                if maybe_done and error.error_code is gone:
+                    return
+                maybe_done = maybe_done or error.error_code in _MAYBE_DONE
+                raise
+
+        await self._with_coordinator(group_id, what, once)
+
+    async def list_offsets(
+        self, partitions: Mapping[Partition, int], *, within_ms: int | None = None
+    ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
+        """Returns offsets by time: ms since 1970, -2 for the earliest offset, -1 for the end. None means that there is
+        no such record.
+
+        :param within_ms: after this time, return what is known, without the other partitions
+        :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
+        """
+        cluster = self._client()
+        wanted = {TopicPartition(*partition): timestamp for partition, timestamp in partitions.items()}
+        found: dict[TopicPartition, OffsetAndTimestamp | None] = {}
+        if wanted:
+            await cluster.refresh({partition.topic for partition in wanted})
+            timeout_ms = self._config.request_timeout_ms if within_ms is None else within_ms
+            try:
+                await look_up_offsets(
+                    cluster, wanted, isolation_level=0, timeout_ms=timeout_ms, on_found=found.__setitem__
+                )
+            except KafkaTimeoutError:
+                if within_ms is None:
+                    raise
+        return found
+
+    async def _with_coordinator(
+        self, group_id: str, what: str, attempt: Callable[[CoordinatorClient], Awaitable[Result]]
+    ) -> Result:
+        client = CoordinatorClient(self._client(), group_id)
+        try:
+            return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
+        finally:
+            await client.close()
+
+
+async def _describe(client: CoordinatorClient, group_id: str) -> GroupDescription:
+    response: pb.DescribeGroupsResponse = await client.call(
+        "DescribeGroups", pb.DescribeGroupsRequest(group_ids=[group_id])
+    )
+    for group in response.groups:
+        if group.group_id == group_id:
+            _raise(group.error_code, group.error_message, f"group {group_id!r}")
+            members = tuple(sorted(_member(entry, group.protocol_type) for entry in group.members))
+            return GroupDescription(
+                group_id,
+                group.state,
+                group.type,
+                group.protocol_type,
+                group.protocol_name,
+                str(client.address or ""),
+                members,
+            )
+    raise error_for(ErrorCode.GROUP_ID_NOT_FOUND, f"the coordinator returned no description of group {group_id!r}")
+
+
+def _member(entry: pb.DescribedMember, protocol_type: str) -> MemberDescription:
+    topics: tuple[str, ...] = ()
+    assignment: tuple[TopicPartition, ...] = ()
+    if protocol_type == CONSUMER_PROTOCOL_TYPE:
+        try:
+            topics = ConsumerProtocolSubscription.decode(entry.metadata).topics if entry.metadata else ()
+            assignment = ConsumerProtocolAssignment.decode(entry.assignment).partitions if entry.assignment else ()
+        except ConsumerProtocolError:
+            pass  # members may send anything; an assignment that cannot be read is not shown
+    return MemberDescription(
+        entry.member_id,
+        entry.group_instance_id or None,
+        entry.client_id,
+        entry.client_host,
+        topics,
+        tuple(sorted(assignment)),
+        entry.protocol,
+    )
+
+
+def _references(partitions: Iterable[Partition]) -> list[cmd.TopicPartitionReference]:
+    return [cmd.TopicPartitionReference(topic=topic, partition=partition) for topic, partition in partitions]
+
+
+def _raise_partition_errors(partitions: Iterable[pb.CommittedPartition]) -> None:
+    for entry in partitions:
+        _raise(entry.error_code, "", f"{entry.topic}-{entry.partition}")
+
+
+def _raise(error_code: int, message: str, what: str) -> None:
+    if error_code:
+        code = ErrorCode.of(error_code)
+        raise error_for(code, f"{what}: {message or code.message}")
+
+
+def _unserved(answers: Sequence[pb.ListGroupsResponse]) -> KafkaError | None:
+    """The error if the groups of some partition of the offsets topic are in none of the answers."""
+    if not all(answer.HasField("partition_count") for answer in answers):
+        return None  # an older broker does not tell
+    served = {number for answer in answers for number in answer.served_partitions}
+    missing = sorted(set(range(max((answer.partition_count for answer in answers), default=0))) - served)
+    if not missing:
+        return None
+    return error_for(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"no broker serves __consumer_offsets-{missing[0]}")

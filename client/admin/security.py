@@ -1,0 +1,265 @@
+"""The methods of Admin and AsyncAdmin for access control lists (ACLs), quotas, and users that log in by SCRAM.
+
+Their names follow kafka-python. The cluster checks ACLs only if its nodes have an authorizer (`authorizer.class.name`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, Final, NamedTuple, TypeVar
+
+from ...proto import broker_pb2 as pb
+from ...proto import command_pb2 as cmd
+from ...proto.access_control import AccessControlEntry, AccessControlFilter
+from ...proto.errors import ErrorCode, error_for
+from ...proto.scram_salt import new_salt
+from ...proto.security_pb2 import ClientQuota as Quota
+from ...proto.security_pb2 import QuotaEntityPart, ScramCredential
+
+SCRAM_MECHANISMS: Final = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
+_DIGESTS: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
+SCRAM_ITERATIONS: Final = 4096
+_ITERATIONS_MAX: Final = 16384
+_ITEMS_PER_REQUEST: Final = 1000
+
+Item = TypeVar("Item")
+
+
+class UserScramCredential(NamedTuple):
+    """One way in which a user can log in."""
+
+    user: str
+    mechanism: str  # SCRAM-SHA-256 or SCRAM-SHA-512
+    iterations: int
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class StoredCredential:
+    """What the cluster keeps of a user's password, for one mechanism. Only trying tells the password."""
+
+    user: str
+    mechanism: str
+    iterations: int
+    salt: bytes
+    stored_key: bytes
+    server_key: bytes
+
+    def __repr__(self) -> str:
+        return f"StoredCredential({self.user!r}, {self.mechanism!r})"
+
+
+class ClientQuota(NamedTuple):
+    """The limits for some clients (KIP-546)."""
+
+    entity: Mapping[str, str | None]
+    """`user` and `client-id`, or one of them, or `ip`. None stands for all that have no limit of their own."""
+    limits: Mapping[str, float | None]
+    """Such as `producer_byte_rate`. None removes a limit."""
+
+
+_DEFAULT: Final = "SCRAM-SHA-512"
+
+
+class AsyncSecurityAdmin:
+    """The methods of AsyncAdmin for access and logins."""
+
+    async def _call(self, name: str, request: Any, timeout_ms: int | None) -> Any:
+        raise NotImplementedError
+
+    @property
+    def _login_mechanism(self) -> str | None:
+        """How this client itself logs in, if it does."""
+        return None
+
+    # --- ACLs ------------------------------------------------------------------------------------------------
+
+    async def describe_acls(self, acl_filter: AccessControlFilter | None = None) -> list[AccessControlEntry]:
+        """Returns the ACLs that a filter matches, by default all.
+
+        :raises KafkaError: SECURITY_DISABLED if the cluster has no authorizer
+        """
+        wanted = (acl_filter or AccessControlFilter()).to_message()
+        response = await self._call("DescribeAcls", pb.DescribeAclsRequest(filter=wanted), None)
+        return list(map(AccessControlEntry.from_message, response.entries))
+
+    async def create_acls(self, acls: Iterable[AccessControlEntry], timeout_ms: int | None = None) -> None:
+        """Adds ACLs. One that exists already stays as it is.
+
+        :raises KafkaError: for the first one that is not valid; the others may have been created
+        """
+        for some in _batches(acls):
+            command = cmd.CreateAclsCommand(entries=[entry.to_message() for entry in some])
+            response = await self._call("CreateAcls", pb.CreateAclsRequest(command=command), timeout_ms)
+            _raise_first(response.result.entries)
+
+    async def delete_acls(
+        self, acl_filters: Iterable[AccessControlFilter], timeout_ms: int | None = None
+    ) -> list[AccessControlEntry]:
+        """Removes all ACLs that any of the filters matches, and returns them."""
+        command = cmd.DeleteAclsCommand(filters=[each.to_message() for each in acl_filters])
+        response = await self._call("DeleteAcls", pb.DeleteAclsRequest(command=command), timeout_ms)
+        _raise_first(response.result.filters)
+        removed = (entry for each in response.result.filters for entry in each.entries)
+        return list(dict.fromkeys(map(AccessControlEntry.from_message, removed)))
+
+    # --- users -----------------------------------------------------------------------------------------------
+
+    async def describe_user_scram_credentials(self) -> list[UserScramCredential]:
+        """Returns how users can log in. Nobody can read their passwords or keys."""
+        response = await self._call("DescribeUserScramCredentials", pb.DescribeUserScramCredentialsRequest(), None)
+        names = {number: name for name, number in SCRAM_MECHANISMS.items()}
+        return sorted(
+            UserScramCredential(each.user, names.get(each.mechanism, str(each.mechanism)), each.iterations)
+            for each in response.credentials
+        )
+
+    async def set_password(
+        self,
+        user: str,
+        password: str,
+        mechanism: str | None = None,
+        iterations: int = SCRAM_ITERATIONS,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """Creates a user that can log in with this password, or gives it a new one. The password itself is not sent.
+
+        :param mechanism: the only one to change; with any other one, the old password stays valid. By default all that
+            the user has, or SCRAM-SHA-512 for a new user
+        :raises KafkaError: name, mechanism or iterations (4096 to 16384) are not valid
+        """
+        if not SCRAM_ITERATIONS <= iterations <= _ITERATIONS_MAX:
+            message = f"iterations must be between {SCRAM_ITERATIONS} and {_ITERATIONS_MAX}"
+            raise error_for(ErrorCode.UNACCEPTABLE_CREDENTIAL, message)
+        mechanisms = await self._mechanisms_of(user) if mechanism is None else [mechanism]
+        for each in mechanisms:  # one after the other: a request may name each user once
+            await self._set_password(user, password, each, iterations, timeout_ms)
+
+    async def _mechanisms_of(self, user: str) -> list[str]:
+        """How the user can log in, or the default for a new one.
+
+        What this client itself logs in by comes last: it may be the same user, and must still change the others.
+        """
+        own = self._login_mechanism if self._login_mechanism in SCRAM_MECHANISMS else _DEFAULT  # as PLAIN does
+        found = [each.mechanism for each in await self.describe_user_scram_credentials() if each.user == user]
+        return sorted(found, key=lambda mechanism: mechanism == own) or [_DEFAULT]
+
+    async def _set_password(
+        self, user: str, password: str, mechanism: str, iterations: int, timeout_ms: int | None
+    ) -> None:
+        salt = new_salt()
+        credential = _credential(user, mechanism, iterations)
+        salted = await asyncio.to_thread(hashlib.pbkdf2_hmac, _DIGESTS[mechanism], password.encode(), salt, iterations)
+        upsertion = pb.UserScramCredentialUpsertion(credential=credential, salt=salt, salted_password=salted)
+        await self._alter(pb.AlterUserScramCredentialsRequest(upsertions=[upsertion]), timeout_ms)
+
+    async def delete_password(self, user: str, mechanism: str | None = _DEFAULT, timeout_ms: int | None = None) -> None:
+        """The user can no longer log in by this mechanism, or by any if it is None.
+
+        :raises KafkaError: it could not before either
+        """
+        for each in await self._mechanisms_of(user) if mechanism is None else [mechanism]:
+            request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, each, 0)])
+            await self._alter(request, timeout_ms)
+
+    async def export_scram_credentials(self, users: Iterable[str]) -> list[StoredCredential]:
+        """Returns what the cluster stores of these users' passwords, for a backup. Keep it as safe as the passwords.
+
+        :raises KafkaError: CLUSTER_AUTHORIZATION_FAILED unless this client is a super user, INVALID_REQUEST if it is on
+            another machine and does not use TLS
+        """
+        names = {number: name for name, number in SCRAM_MECHANISMS.items()}
+        found = []
+        for some in _batches(users):
+            response = await self._call("ExportScramCredentials", pb.ExportScramCredentialsRequest(users=some), None)
+            found += [
+                StoredCredential(
+                    each.user, names[each.mechanism], each.iterations, each.salt, each.stored_key, each.server_key
+                )
+                for each in response.credentials
+            ]
+        return found
+
+    async def import_scram_credentials(
+        self, credentials: Iterable[StoredCredential], timeout_ms: int | None = None
+    ) -> None:
+        """Lets these users log in with the passwords that they had. Replaces those that they have.
+
+        :raises KafkaError: for the first one that is not valid; the others may have been changed
+        """
+        by_mechanism: dict[str, list[ScramCredential]] = {}  # a request may name each user once
+        for each in credentials:
+            message = ScramCredential(
+                user=each.user,
+                mechanism=_credential(each.user, each.mechanism, 0).mechanism,
+                iterations=each.iterations,
+                salt=each.salt,
+                stored_key=each.stored_key,
+                server_key=each.server_key,
+            )
+            by_mechanism.setdefault(each.mechanism, []).append(message)
+        for messages in by_mechanism.values():
+            for some in _batches(messages):
+                command = cmd.AlterScramCredentialsCommand(upsertions=some)
+                request = pb.ImportScramCredentialsRequest(command=command)
+                response = await self._call("ImportScramCredentials", request, timeout_ms)
+                _raise_first(response.result.users)
+
+    # --- quotas ----------------------------------------------------------------------------------------------
+
+    async def describe_client_quotas(self) -> list[ClientQuota]:
+        """Returns all quotas for users, client ids and addresses."""
+        response = await self._call("DescribeClientQuotas", pb.DescribeClientQuotasRequest(), None)
+        found: dict[tuple[tuple[str, str | None], ...], dict[str, float | None]] = {}
+        for quota in response.quotas:
+            entity = tuple((part.type, part.name if part.HasField("name") else None) for part in quota.entity)
+            found.setdefault(entity, {})[quota.key] = quota.value
+        return [ClientQuota(dict(entity), limits) for entity, limits in found.items()]
+
+    async def alter_client_quotas(self, quotas: Iterable[ClientQuota], timeout_ms: int | None = None) -> None:
+        """Sets and removes limits, and leaves all others as they are.
+
+        :raises KafkaError: for the first entity that is not valid; the others may have been changed
+        """
+        for some in _batches(quotas):
+            command = cmd.AlterClientQuotasCommand(
+                quotas=[
+                    Quota(
+                        entity=[QuotaEntityPart(type=kind, name=name) for kind, name in quota.entity.items()],
+                        key=key,
+                        value=limit,
+                    )
+                    for quota in some
+                    for key, limit in quota.limits.items()
+                ]
+            )
+            response = await self._call("AlterClientQuotas", pb.AlterClientQuotasRequest(command=command), timeout_ms)
+            _raise_first(response.result.entities)
+
+    async def _alter(self, request: pb.AlterUserScramCredentialsRequest, timeout_ms: int | None) -> None:
+        response = await self._call("AlterUserScramCredentials", request, timeout_ms)
+        _raise_first(response.result.users)
+
+
+def _batches(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """As many as one request may have."""
+    left = iter(items)
+    while some := list(islice(left, _ITEMS_PER_REQUEST)):
+        yield some
+
+
+def _credential(user: str, mechanism: str, iterations: int) -> pb.UserScramCredential:
+    if mechanism not in SCRAM_MECHANISMS:
+        message = f"{mechanism!r} must be one of {', '.join(SCRAM_MECHANISMS)}"
+        raise error_for(ErrorCode.UNSUPPORTED_SASL_MECHANISM, message)
+    return pb.UserScramCredential(user=user, mechanism=SCRAM_MECHANISMS[mechanism], iterations=iterations)
+
+
+def _raise_first(outcomes: Iterable[Any]) -> None:
+    for outcome in outcomes:
+        if outcome.error_code:
+            code = ErrorCode.of(outcome.error_code)
+            raise error_for(code, outcome.error_message or code.message)

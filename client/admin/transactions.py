@@ -1,0 +1,282 @@
+"""The methods of Admin and AsyncAdmin for transactions (KIP-664). Their names follow kafka-python.
+
+A consumer with `isolation_level="read_committed"` reads no further than to the first record of an open transaction.
+These methods tell whose it is, and can end it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Iterable
+from typing import Any, Final, TypeVar
+from uuid import uuid4
+
+from ...proto import broker_pb2 as pb
+from ...proto import command_pb2 as cmd
+from ...proto.errors import (
+    ErrorCode,
+    KafkaError,
+    TransactionalIdAuthorizationFailedError,
+    TransactionalIdNotFoundError,
+    error_for,
+)
+from ...proto.identifiers import NONE_ID, TopicPartition
+from ..config import CommonConfig
+from ..network.backoff import Backoff
+from ..network.cluster_client import ClusterClient
+from ..network.coordinator import CoordinatorClient
+from ..network.every_broker import ask_every_broker
+from ..structs import (
+    AbortTransactionSpec,
+    OpenTransaction,
+    Partition,
+    ProducerState,
+    TransactionDescription,
+    TransactionListing,
+)
+
+Result = TypeVar("Result")
+
+_AT_ONCE_MAX: Final = 16
+_CALL_TIMEOUT_MS: Final = 3000
+_MARKER_TIMEOUT_MS: Final = 6000
+"""A leader waits for up to 5 s until the replicas have the marker."""
+_TIMEOUT_AFTER_FENCING_MS: Final = 1
+"""A transactional id always has a transaction timeout. Every cluster allows this one. The next producer replaces it."""
+_CAN_END: Final = ("Ongoing", "PrepareCommit", "PrepareAbort")
+
+
+class AsyncTransactionAdmin:
+    """The methods of AsyncAdmin for transactions."""
+
+    _config: CommonConfig
+
+    def _client(self) -> ClusterClient:
+        raise NotImplementedError
+
+    async def list_transactions(
+        self,
+        state_filters: Collection[str] = (),
+        producer_id_filters: Collection[int] = (),
+        duration_filter_ms: int = 0,
+        transactional_id_pattern: str = "",
+    ) -> list[TransactionListing]:
+        """Returns all transactional ids that pass the filters. With `duration_filter_ms`, only those whose transaction
+        has been open for longer. The pattern is a regular expression of RE2 for the whole id.
+        """
+        request = pb.ListTransactionsRequest(
+            states=list(state_filters),
+            producer_ids=list(producer_id_filters),
+            running_longer_than_ms=duration_filter_ms,
+            transactional_id_pattern=transactional_id_pattern,
+        )
+        answers: dict[int, pb.ListTransactionsResponse] = await ask_every_broker(
+            self._client(), "ListTransactions", request, "transactions", self._config.request_timeout_ms
+        )
+        found = {entry.transactional_id: entry for answer in answers.values() for entry in answer.transactions}
+        return sorted(
+            TransactionListing(entry.transactional_id, entry.producer_id, entry.state) for entry in found.values()
+        )
+
+    async def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
+        """Returns state, producer and partitions. :raises TransactionalIdNotFoundError: an id does not exist"""
+        limit = asyncio.Semaphore(_AT_ONCE_MAX)
+
+        async def describe(name: str) -> TransactionDescription:
+            async with limit:
+                return await self._with_transaction_coordinator(
+                    name, "description", lambda client: _describe(client, name)
+                )
+
+        names = list(dict.fromkeys(transactional_ids))
+        return dict(zip(names, await asyncio.gather(*map(describe, names)), strict=True))
+
+    async def fence_producers(self, transactional_ids: Iterable[str]) -> None:
+        """Aborts the open transactions of these transactional ids, and stops the producers that use them: they get a
+        ProducerFencedError.
+        """
+        for name in transactional_ids:
+            request = pb.InitProducerIdRequest(
+                producer_id=NONE_ID,
+                producer_epoch=NONE_ID,
+                transactional_id=name,
+                transaction_timeout_ms=_TIMEOUT_AFTER_FENCING_MS,
+            )
+
+            async def fence(client: CoordinatorClient, request: pb.InitProducerIdRequest = request) -> None:
+                response: pb.InitProducerIdResponse = await client.call("InitProducerId", request)
+                _raise(response.error_code, response.error_message, f"transactional id {client.name!r}")
+
+            await self._with_transaction_coordinator(name, "fencing", fence)
+
+    async def describe_producers(self, partitions: Iterable[Partition]) -> dict[TopicPartition, list[ProducerState]]:
+        """Returns the idempotent and transactional producers that the leaders of these partitions know."""
+        wanted = [TopicPartition(*partition) for partition in partitions]
+
+        async def ask(leader_id: int, topic_partition: TopicPartition) -> list[ProducerState]:
+            request = pb.DescribeProducersRequest(partitions=[_reference(topic_partition)])
+            response: pb.DescribeProducersResponse = await self._client().call_broker(
+                leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS
+            )
+            [described] = response.partitions
+            _raise(described.error_code, "", str(topic_partition))
+            return [_producer(entry) for entry in described.producers]
+
+        return {partition: await self._with_leader(partition, ask) for partition in wanted}
+
+    async def list_open_transactions(self) -> list[OpenTransaction]:
+        """Returns the transactions that are open at the moment, by partition, the oldest first. Those that keep
+        consumers waiting for long are dead producers, or hang because no coordinator knows them any more.
+        """
+        timeout_ms = self._config.request_timeout_ms
+        answers: dict[int, pb.DescribeProducersResponse] = await ask_every_broker(
+            self._client(), "DescribeProducers", pb.DescribeProducersRequest(), "open transactions", timeout_ms
+        )
+        found = [
+            (described, producer)
+            for answer in answers.values()
+            for described in answer.partitions
+            for producer in described.producers
+            if producer.transaction_start_offset >= 0
+        ]
+        owners = await self._owners({producer.producer_id for _, producer in found})
+        transactions, sees_all = [], None
+        for described, producer in found:
+            topic_partition = TopicPartition(described.topic, described.partition)
+            owner = owners.get(producer.producer_id)
+            if owner is not None and topic_partition not in owner.topic_partitions:
+                owner = None
+            if owner is None and not await self._is_still_open(topic_partition, producer):
+                continue  # it ended between the requests
+            if owner is None and sees_all is None:
+                sees_all = await self._may_describe_all()
+            transactions.append(
+                OpenTransaction(
+                    topic_partition,
+                    producer.transaction_start_offset,
+                    described.last_stable_offset,
+                    described.high_watermark,
+                    _producer(producer),
+                    owner,
+                    is_hidden=owner is None and not sees_all,
+                )
+            )
+        return sorted(transactions, key=lambda entry: (entry.since_ms, entry.topic_partition))
+
+    async def _is_still_open(self, topic_partition: TopicPartition, producer: pb.ActiveProducer) -> bool:
+        described = await self.describe_producers([topic_partition])
+        known = {entry.producer_id: entry for entry in described[topic_partition]}.get(producer.producer_id)
+        return known is not None and known.current_transaction_start_offset == producer.transaction_start_offset
+
+    async def _may_describe_all(self) -> bool:
+        """Lists leave out the transactional ids that this client may not see. Asks for one that nobody has."""
+        try:
+            await self.describe_transactions([str(uuid4())])
+        except TransactionalIdAuthorizationFailedError:
+            return False
+        except TransactionalIdNotFoundError:
+            pass
+        return True
+
+    async def _owners(self, producer_ids: set[int]) -> dict[int, TransactionDescription]:
+        """Returns the transactions that their coordinators will end, by producer id."""
+        if not producer_ids:
+            return {}
+        listed = await self.list_transactions(_CAN_END, sorted(producer_ids))
+        described = await self.describe_transactions(entry.transactional_id for entry in listed)
+        return {entry.producer_id: entry for entry in described.values()}
+
+    async def abort_transaction(self, spec: AbortTransactionSpec) -> None:
+        """Aborts a transaction in one partition, without its coordinator. Use it only for transactions that hang (see
+        `OpenTransaction.is_hanging`): in any other case, a part of the transaction could be lost. `fence_producers`
+        aborts the whole transaction.
+        """
+
+        async def abort(leader_id: int, topic_partition: TopicPartition) -> None:
+            request = pb.AbortTransactionRequest(
+                partition=_reference(topic_partition),
+                producer_id=spec.producer_id,
+                producer_epoch=spec.producer_epoch,
+                coordinator_epoch=spec.coordinator_epoch,
+            )
+            response: pb.AbortTransactionResponse = await self._client().call_broker(
+                leader_id, "AbortTransaction", request, _MARKER_TIMEOUT_MS
+            )
+            _raise(response.error_code, response.error_message, str(topic_partition))
+
+        await self._with_leader(TopicPartition(*spec.topic_partition), abort)
+
+    async def _with_leader(
+        self, topic_partition: TopicPartition, attempt: Callable[[int, TopicPartition], Coroutine[Any, Any, Result]]
+    ) -> Result:
+        """Asks the leader of a partition, or the next one if it moves."""
+        cluster = self._client()
+        deadline_ms = cluster.clock.monotonic_ms() + self._config.request_timeout_ms
+        backoff = Backoff(cluster.random)
+        while True:
+            await cluster.refresh((topic_partition.topic,))
+            leader = cluster.cache.leader_of(topic_partition)
+            if leader is not None:
+                try:
+                    return await attempt(leader.broker_id, topic_partition)
+                except KafkaError as error:
+                    failure = error
+            else:
+                missing = cluster.cache.topic(topic_partition.topic) is None
+                code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if missing else ErrorCode.LEADER_NOT_AVAILABLE
+                failure = error_for(code, f"{topic_partition}: {code.message}")
+            wait_ms = backoff.next_ms()
+            if not failure.retriable or cluster.clock.monotonic_ms() + wait_ms >= deadline_ms:
+                raise failure
+            await asyncio.sleep(wait_ms / 1000)
+
+    async def _with_transaction_coordinator(
+        self, name: str, what: str, attempt: Callable[[CoordinatorClient], Coroutine[Any, Any, Result]]
+    ) -> Result:
+        client = CoordinatorClient(self._client(), name, is_transactional=True)
+        try:
+            return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
+        finally:
+            await client.close()
+
+
+async def _describe(client: CoordinatorClient, name: str) -> TransactionDescription:
+    response: pb.DescribeTransactionsResponse = await client.call(
+        "DescribeTransactions", pb.DescribeTransactionsRequest(transactional_ids=[name])
+    )
+    [entry] = response.transactions
+    _raise(entry.error_code, "", f"transactional id {name!r}")
+    return TransactionDescription(
+        entry.transactional_id,
+        entry.state,
+        entry.producer_id,
+        entry.producer_epoch,
+        entry.timeout_ms,
+        entry.start_time_ms if entry.start_time_ms >= 0 else None,
+        tuple(sorted(TopicPartition(each.topic, each.partition) for each in entry.partitions)),
+        entry.client_id,
+        entry.client_host,
+        str(client.address or ""),
+    )
+
+
+def _producer(entry: pb.ActiveProducer) -> ProducerState:
+    start = entry.transaction_start_offset
+    return ProducerState(
+        entry.producer_id,
+        entry.producer_epoch,
+        entry.last_sequence,
+        entry.last_timestamp_ms,
+        entry.coordinator_epoch,
+        start if start >= 0 else None,
+    )
+
+
+def _reference(topic_partition: TopicPartition) -> cmd.TopicPartitionReference:
+    return cmd.TopicPartitionReference(topic=topic_partition.topic, partition=topic_partition.partition)
+
+
+def _raise(error_code: int, message: str, what: str) -> None:
+    if error_code:
+        code = ErrorCode.of(error_code)
+        raise error_for(code, f"{what}: {message or code.message}")

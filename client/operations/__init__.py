@@ -1,0 +1,1 @@
+"""Operations on a cluster that take several requests. They return values and print nothing."""

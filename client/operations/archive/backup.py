@@ -1,0 +1,407 @@
+"""Copies a cluster into a directory. The next backup into the same one adds only what is new."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from itertools import chain, count
+from pathlib import Path
+from time import monotonic
+from typing import Any, Final
+
+from ....proto.errors import (
+    ClusterAuthorizationFailedError,
+    ErrorCode,
+    KafkaConfigurationError,
+    KafkaError,
+    KafkaTimeoutError,
+    OffsetOutOfRangeError,
+    UnknownTopicOrPartitionError,
+)
+from ....proto.identifiers import TopicPartition
+from ...admin import AsyncAdmin
+from ...async_consumer import AsyncConsumer
+from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .comparison import SILENT_S_MAX, compare
+
+_POLL_MS: Final = 1_000
+_RECORDS_A_POLL: Final = 5_000
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
+"""A consumer that went on elsewhere by itself would leave records out without a word."""
+_THROTTLED: Final = ".replication.throttled."
+_RIGHTS: Final = (
+    "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
+    "topics, and Describe on all groups"
+)
+_STEM_MAX: Final = 200
+"""Names of topics have at most 249 characters, and those of files 255."""
+
+
+@dataclass(slots=True)
+class Copied:
+    """What a backup has added."""
+
+    topics: int = 0
+    records: int = 0
+    passwords: int = 0  # of how many users
+    may_lack_topics: bool = False  # all were wanted, but ACLs can hide some from the user
+    missed: int = 0  # offsets that the cluster had deleted before they were copied
+    skipped: list[str] = field(default_factory=list)
+    """What could not be copied, and why. The next backup tries again."""
+    renamed: dict[str, str] = field(default_factory=dict)
+    """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
+    may_lack_deletions: list[str] = field(default_factory=list)
+    """Compacted topics whose last backup is longer ago than they keep tombstones."""
+
+
+async def back_up(
+    folder: Path,
+    topics: Collection[str] = (),
+    on_progress: Callable[[str], None] = lambda _: None,
+    *,
+    with_credentials: bool = False,
+    **settings: Any,
+) -> Copied:
+    """Copies these topics, or all. `settings` are those of the client, who must be a super user `with_credentials`.
+
+    Committed offsets are read first: so none of them is after the end of the copied records. If a topic cannot be
+    copied, the others are, and `Copied.skipped` tells.
+
+    :raises KafkaError: the cluster does not answer, or the user may not see its settings
+    :raises KafkaConfigurationError: the directory has something else, or another backup writes to it
+    """
+    archive = Archive(folder)
+    found = before = archive.read()
+    if before is None:
+        archive.check_empty()
+    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | _READING) as consumer:
+        cluster = await admin.describe_cluster()
+        if before is not None and before.cluster_id != cluster.cluster_id:
+            raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
+        chosen = [topic for topic in await admin.describe_topics(topics or None) if topics or not topic.is_internal]
+        cut_back, unchecked = await compare(archive, before, consumer, chosen)
+        if before is not None:  # what was copied of these now counts as another topic of the same name
+            earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
+            before = replace(before, topics=earlier)
+        copied = Copied(renamed=_created_again(before, chosen))
+        before = _with_new_names(before, copied.renamed)
+        try:
+            now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen), copied)
+        except ClusterAuthorizationFailedError as error:
+            raise ClusterAuthorizationFailedError(f"{error}. {_RIGHTS}") from None
+        copied.may_lack_topics = bool(now.acls) and not topics and not with_credentials  # that takes a super user
+        manifest = _with_earlier(before, now)
+        credentials = await admin.export_scram_credentials(manifest.users) if with_credentials else []
+        archive.create()
+        with archive.lock():
+            if archive.read() != found:
+                raise KafkaConfigurationError(f"another backup has just written to {folder}; try again")
+            if with_credentials:
+                archive.write_credentials(credentials)
+            archive.write(manifest)  # before the records: a backup that is interrupted can be restored, and goes on
+            archived = {topic.name: topic for topic in manifest.topics}
+            for topic in chosen:
+                already, skipped = copied.records, len(copied.skipped)
+                try:
+                    if topic.name in unchecked:
+                        raise unchecked[topic.name]
+                    known = archived[topic.name]
+                    if await _tombstones_may_be_gone(archive, admin, known):
+                        # Saved first: after an interruption, the next backup would not see the gaps any more.
+                        archived[topic.name] = replace(known, may_lack_deletions=True)
+                        archive.write(replace(manifest, topics=list(archived.values())))
+                    ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
+                    if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
+                        copied.may_lack_deletions.append(topic.name)
+                        known = replace(known, may_lack_deletions=True)
+                    archived[topic.name] = known
+                except KafkaError as error:
+                    await admin.check_connection()  # raises if the whole cluster is gone
+                    copied.records = already
+                    copied.skipped.append(f"{topic.name}: {error}")
+                else:
+                    copied.topics += 1
+                    on_progress(f"{topic.name}: {copied.records - already} new records")
+                    if len(copied.skipped) == skipped:
+                        archived[topic.name] = _completed(archive, known, manifest.time, ends)
+            archive.write(replace(manifest, topics=list(archived.values())))
+        copied.passwords = len({credential.user for credential in credentials})
+        return copied
+
+
+def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
+    sizes = archive.sizes_bytes(topic)
+    return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes, end_offsets=ends)
+
+
+async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
+    """True if compaction had the time to remove one that was written after the last backup."""
+    if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.sizes_bytes(topic)):
+        return False
+    if topic.complete_at is None:
+        return True
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    passed = datetime.now(UTC) - datetime.fromisoformat(topic.complete_at)
+    return passed.total_seconds() * 1000 > int(settings["delete.retention.ms"])
+
+
+def _created_again(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
+    """New names for the topics of earlier backups whose names other topics have now."""
+    if before is None:
+        return {}
+    ids = {topic.name: str(topic.topic_id) for topic in topics}
+    taken = {*ids, *(topic.name for topic in before.topics)}
+    renamed = {}
+    for topic in before.topics:
+        if ids.get(topic.name, topic.topic_id) != topic.topic_id:
+            stem = f"{topic.name[:_STEM_MAX]}.until-{before.time[:10]}"
+            names = chain([stem], (f"{stem}-{number}" for number in count(2)))
+            renamed[topic.name] = next(name for name in names if name not in taken)
+            taken.add(renamed[topic.name])
+    return renamed
+
+
+def _with_new_names(before: Manifest | None, names: Mapping[str, str]) -> Manifest | None:
+    if before is None or not names:
+        return before
+    return replace(
+        before,
+        topics=[replace(topic, name=names.get(topic.name, topic.name)) for topic in before.topics],
+        groups={
+            group: [(names.get(topic, topic), partition, offset) for topic, partition, offset in rows]
+            for group, rows in before.groups.items()
+        },
+    )
+
+
+def _folders(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
+    """Where the records of each topic are. Those of two topics that had the same name must not end up in one file."""
+    known = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
+    taken = set() if before is None else {topic.folder for topic in before.topics}
+
+    def new(topic: TopicInfo) -> str:
+        stem = f"{topic.name[:_STEM_MAX]}.{topic.topic_id}"
+        names = chain([topic.name, stem], (f"{stem}-{number}" for number in count(2)))
+        return next(name for name in names if name not in taken)
+
+    return {topic.name: known.get(str(topic.topic_id)) or new(topic) for topic in topics}
+
+
+def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
+    """Keeps the topics of earlier backups that this one does not have: they were deleted, or not asked for. Their
+    records are still in the directory, and somebody may want them back."""
+    if before is None:
+        return now
+    names = {topic.name for topic in now.topics}
+    renewed = {topic.name for topic in now.topics if not topic.has_old_offsets}
+    groups = {group: [row for row in rows if row[0] not in renewed] for group, rows in before.groups.items()}
+    for group, rows in now.groups.items():
+        groups[group] = sorted([*groups.get(group, ()), *rows])
+    earlier = {topic.folder: topic for topic in before.topics}
+    continued = [_continued(earlier.get(topic.folder), topic, before.time) for topic in now.topics]
+    return replace(
+        now,
+        topics=sorted([*continued, *(topic for topic in before.topics if topic.name not in names)], key=_name),
+        groups={group: rows for group, rows in groups.items() if rows},
+    )
+
+
+def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: str) -> ArchivedTopic:
+    """The topic as it is now, with what is known of its files."""
+    if before is None:
+        return now
+    return replace(
+        now,
+        complete_at=before.complete_at or (time_before if before.is_complete else None),  # older versions had one time
+        sizes_bytes=before.sizes_bytes,
+        end_offsets=before.end_offsets,
+        may_lack_deletions=before.may_lack_deletions,
+    )
+
+
+def _name(topic: ArchivedTopic) -> str:
+    return topic.name
+
+
+async def _describe(
+    admin: AsyncAdmin, cluster_id: str, topics: list[TopicInfo], folders: Mapping[str, str], copied: Copied
+) -> Manifest:
+    try:
+        groups = await _offsets(admin, {topic.name for topic in topics})
+    except KafkaError as error:
+        if not error.retriable and not isinstance(error, KafkaTimeoutError):
+            raise
+        groups = None
+        copied.skipped.append(f"the offsets of groups: {error}")
+    everywhere = ConfigResource(ConfigResourceType.BROKER, "")
+    resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
+    described = await admin.describe_configs([everywhere, *resources])
+    return Manifest(
+        cluster_id=cluster_id,
+        time=datetime.now(UTC).isoformat(timespec="seconds"),
+        topics=[
+            ArchivedTopic(
+                topic.name,
+                str(topic.topic_id),
+                len(topic.partitions),
+                len(topic.partitions[0].replicas),
+                _changed(described[resource], "TOPIC"),
+                folders[topic.name],
+                is_complete=False,
+                has_old_offsets=groups is None,
+                lifetime={each.name: each.value for each in described[resource] if each.name in LIFETIME_SETTINGS},
+            )
+            for topic, resource in zip(topics, resources, strict=True)
+        ],
+        settings=_changed(described[everywhere], "CLUSTER"),
+        groups=groups or {},
+        acls=await _acls(admin),
+        quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
+        users=sorted({each.user for each in await admin.describe_user_scram_credentials()}),
+    )
+
+
+async def _offsets(admin: AsyncAdmin, topics: Collection[str]) -> dict[str, list[tuple[str, int, int]]]:
+    """:raises KafkaError: some group has no coordinator. Left out, it would lose its offsets of earlier backups, too"""
+    groups = {}
+    for listing in await admin.list_consumer_groups(complete=True):
+        offsets = await admin.list_consumer_group_offsets(listing.group_id)
+        rows = [(name, number, each.offset) for (name, number), each in offsets.items() if name in topics]
+        if rows:
+            groups[listing.group_id] = sorted(rows)
+    return groups
+
+
+def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:
+    """The settings that come from there. Throttles are left out: they are for moves that are in progress."""
+    return {entry.name: entry.value for entry in entries if entry.source == source and _THROTTLED not in entry.name}
+
+
+async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:
+    try:
+        entries = await admin.describe_acls()
+    except KafkaError as error:
+        if error.error_code is ErrorCode.SECURITY_DISABLED:
+            return []
+        raise
+    return [
+        {
+            "resource_type": entry.resource_type.name,
+            "pattern_type": entry.pattern_type.name,
+            "name": entry.name,
+            "principal": entry.principal,
+            "host": entry.host,
+            "operation": entry.operation.name,
+            "permission": entry.permission.name,
+        }
+        for entry in entries
+    ]
+
+
+async def _copy(
+    archive: Archive, known: ArchivedTopic, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
+) -> tuple[list[int], bool]:
+    """Copies the records that are there now and not yet in the archive.
+
+    Returns the end offsets, and whether offsets after the records of earlier backups had no record.
+
+    :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
+    :raises KafkaConfigurationError: the archive has lost files
+    """
+    if archive.lacks_files(known):
+        raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
+    partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader is not None]
+    copied.skipped += [
+        f"{topic.name}-{each.partition}: it has no leader" for each in topic.partitions if each.leader is None
+    ]
+    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    files: dict[TopicPartition, ArchivedPartition] = {}
+    begins: dict[TopicPartition, int] = {}
+    gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
+    for partition in partitions:
+        archived = archive.partition(known.folder, partition.partition)
+        has_until = archived.end_offset()
+        begin = starts[partition] if has_until is None else max(has_until, starts[partition])
+        read_until = next(iter(known.end_offsets[partition.partition :]), 0)  # 0: the partition is newer
+        if has_until is not None or known.end_offsets:
+            copied.missed += max(0, starts[partition] - max(has_until or 0, read_until))
+        if has_until is not None:
+            gaps[partition] = ends[partition] - has_until
+        if begin < ends[partition]:
+            files[partition], begins[partition] = archived, begin
+    try:
+        async for record in _read(admin, consumer, topic, begins, ends, copied):
+            partition = TopicPartition(topic.name, record.partition)
+            files[partition].add(record)
+            copied.records += 1
+            gaps[partition] -= 1
+        if files:
+            await _check_exists(admin, topic)  # another one of this name would have other records
+        for archived in files.values():
+            archived.finish()
+    finally:
+        for archived in files.values():
+            archived.abandon()
+    return [ends[partition] for partition in sorted(partitions)], any(number > 0 for number in gaps.values())
+
+
+async def _read(
+    admin: AsyncAdmin,
+    consumer: AsyncConsumer,
+    topic: TopicInfo,
+    begins: Mapping[TopicPartition, int],
+    ends: Mapping[TopicPartition, int],
+    copied: Copied,
+) -> AsyncIterator[ConsumerRecord]:
+    """Yields the records between these offsets. Notes in `copied` what it cannot get."""
+    consumer.assign(list(begins))
+    consumer.resume(*begins)  # the comparison may have paused them
+    for partition, begin in begins.items():
+        consumer.seek(partition, begin)
+    left, moved_s = set(begins), monotonic()
+    while left:
+        try:
+            polled = await consumer.poll(_POLL_MS, _RECORDS_A_POLL)
+        except OffsetOutOfRangeError:
+            missed = await _follow_retention(consumer, {partition: ends[partition] for partition in left})
+            if not missed:
+                raise  # the log was cut back, which the next backup notices
+            copied.missed += missed
+        else:
+            if polled:
+                moved_s = monotonic()
+            else:  # perhaps for ever
+                await _check_exists(admin, topic)
+                if monotonic() - moved_s > SILENT_S_MAX:
+                    copied.skipped += [f"{each}: its leader has sent nothing for {SILENT_S_MAX} s" for each in left]
+                    return
+            for partition, records in polled.items():
+                for record in records:
+                    if record.offset < ends[partition]:
+                        yield record
+        for partition in tuple(left):  # a position also passes markers and what compaction has removed
+            if await consumer.position(partition) >= ends[partition]:
+                left.discard(partition)
+                consumer.pause(partition)
+
+
+async def _follow_retention(consumer: AsyncConsumer, ends: Mapping[TopicPartition, int]) -> int:
+    """Goes on at the start of each log that begins after the position by now. Returns the offsets left out."""
+    missed = 0
+    for partition, start in (await consumer.beginning_offsets(list(ends))).items():
+        position = await consumer.position(partition)
+        if position < start:
+            missed += min(start, ends[partition]) - position
+            consumer.seek(partition, start)
+    return missed
+
+
+async def _check_exists(admin: AsyncAdmin, topic: TopicInfo) -> None:
+    """:raises UnknownTopicOrPartitionError: the topic was deleted, and perhaps created again"""
+    (now,) = await admin.describe_topics([topic.name])
+    if now.topic_id != topic.topic_id:
+        raise UnknownTopicOrPartitionError("it was deleted and created again during the backup")

@@ -1,0 +1,106 @@
+"""Finds the topics whose logs have lost records that a backup has copied, as after an unclean election.
+
+New records then get offsets that were copied already. The next backup would skip them, and join two histories.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from time import monotonic
+from typing import Any, Final
+
+from ....proto.errors import KafkaError, KafkaTimeoutError, OffsetOutOfRangeError
+from ....proto.identifiers import TopicPartition
+from ....proto.records.codec import DecodedRecord
+from ...async_consumer import AsyncConsumer
+from ...structs import TopicInfo
+from .archive import Archive, Manifest
+
+SILENT_S_MAX: Final = 30
+"""After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
+_POLL_MS: Final = 100
+
+
+async def compare(
+    archive: Archive, before: Manifest | None, consumer: AsyncConsumer, topics: list[TopicInfo]
+) -> tuple[set[str], dict[str, KafkaError]]:
+    """The ids of the topics that no longer have what was copied of them last, and why others cannot be compared.
+
+    The consumer must have `auto_offset_reset="none"`.
+    """
+    folders = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
+    cut_back, unchecked = set(), {}
+    for topic in topics:
+        folder = folders.get(str(topic.topic_id))
+        try:
+            if folder is not None and await _was_cut_back(archive, folder, consumer, topic):
+                cut_back.add(str(topic.topic_id))
+        except KafkaError as error:
+            unchecked[topic.name] = error
+    return cut_back, unchecked
+
+
+async def _was_cut_back(archive: Archive, folder: str, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
+    """Compares the last record of each partition. Where there is none to compare, its leader epoch decides: compaction
+    may have removed it, or the new history has a marker or an aborted record in its place."""
+    lasts = {
+        TopicPartition(topic.name, each.partition): last
+        for each in topic.partitions
+        if each.leader is not None and (last := archive.partition(folder, each.partition).last_record()) is not None
+    }
+    if not lasts:
+        return False
+    partitions = list(lasts)
+    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    if any(ends[partition] <= last.offset for partition, (last, _) in lasts.items()):
+        return True
+    offsets = {partition: last.offset for partition, (last, _) in lasts.items() if starts[partition] <= last.offset}
+    found = await _records_at(consumer, offsets)
+    if any(_content(record) != _content(lasts[partition][0]) for partition, record in found.items()):
+        return True
+    return await _have_diverged(consumer, {partition: lasts[partition] for partition in offsets.keys() - found.keys()})
+
+
+async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Any]:
+    """Leaves out the partitions that have no committed record at their offset."""
+    consumer.assign(list(offsets))
+    for partition, offset in offsets.items():
+        consumer.seek(partition, offset)
+    found, left, moved_s = {}, set(offsets), monotonic()
+    while left:
+        for partition, (record, *_) in (await consumer.poll(_POLL_MS, 1)).items():
+            if record.offset == offsets[partition]:
+                found[partition] = record
+        for partition in tuple(left):
+            if await consumer.position(partition) > offsets[partition]:
+                left.discard(partition)
+                consumer.pause(partition)
+                moved_s = monotonic()
+        _check_silence(moved_s)
+    return found
+
+
+async def _have_diverged(consumer: AsyncConsumer, lasts: Mapping[TopicPartition, tuple[DecodedRecord, int]]) -> bool:
+    """Asks the leaders whether the epochs of these records reach as far as they did (KIP-320)."""
+    consumer.assign([])  # forgets the ends of the logs, by which an answer is noticed
+    consumer.assign(list(lasts))
+    for partition, (last, leader_epoch) in lasts.items():
+        consumer.seek(partition, last.offset + 1, leader_epoch)
+    began_s = monotonic()
+    try:
+        while any(consumer.highwater(partition) is None for partition in lasts):
+            await consumer.poll(_POLL_MS, 1)
+            consumer.pause(*(partition for partition in lasts if consumer.highwater(partition) is not None))
+            _check_silence(began_s)
+    except OffsetOutOfRangeError:
+        return True
+    return False
+
+
+def _check_silence(since_s: float) -> None:
+    if monotonic() - since_s > SILENT_S_MAX:
+        raise KafkaTimeoutError(f"a leader has sent nothing for {SILENT_S_MAX} s")
+
+
+def _content(record: Any) -> tuple[object, ...]:
+    return record.timestamp, record.key, record.value

@@ -1,0 +1,431 @@
+"""Brings a backup into a cluster: topics with their records, offsets of groups, settings, rules, quotas and users."""
+
+from __future__ import annotations
+
+import time
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Final
+
+from ....proto.access_control import is_address
+from ....proto.errors import (
+    ClusterAuthorizationFailedError,
+    ErrorCode,
+    IllegalStateError,
+    KafkaConfigurationError,
+    KafkaError,
+    KafkaTimeoutError,
+    error_for,
+)
+from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
+from ...admin import AsyncAdmin
+from ...admin.security import StoredCredential
+from ...async_consumer import AsyncConsumer
+from ...config import REQUEST_SIZE_MAX
+from ...producer import AsyncProducer
+from ...structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
+
+_WHILE_RESTORING: Final = {
+    "cleanup.policy": "delete",
+    "max.message.bytes": str(RECORD_BATCH_BYTES_MAX),
+    "message.timestamp.after.max.ms": str(2**63 - 1),
+    "message.timestamp.before.max.ms": str(2**63 - 1),
+    "message.timestamp.type": "CreateTime",
+    "retention.bytes": "-1",
+    "retention.ms": "-1",
+}
+"""Otherwise old records would be refused, deleted again at once, or get the time of today."""
+_PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
+"""A topic can have larger records than producers send by default."""
+_KEEP_RECORDS: Final = tuple(f"log.{name}" for name in LIFETIME_SETTINGS)
+_NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}
+_UNCONFIRMED_MAX: Final = 50_000
+_LOOKS: Final = 300
+_LOOK_MS: Final = 100
+_EARLIEST: Final = -2
+_LATEST: Final = -1
+
+
+@dataclass(slots=True)
+class Restored:
+    """What a restore has done."""
+
+    topics: int = 0
+    records: int = 0
+    groups: int = 0
+    acls: int = 0
+    acls_left_out: int = 0  # because the cluster has no authorizer
+    quotas: int = 0
+    passwords: int = 0  # of how many users
+    users: list[str] = field(default_factory=list)  # who needs a new password
+    incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
+    has_old_offsets: bool = False  # the last backup could not read those of groups
+    lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
+    may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
+    expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
+    settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not
+
+
+async def restore(
+    folder: Path,
+    topics: Collection[str] = (),
+    on_progress: Callable[[str], None] = lambda _: None,
+    *,
+    keep_records: bool = False,
+    **settings: Any,
+) -> Restored:
+    """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
+
+    Records keep their partition, order, key, value, headers and time. Their offsets begin at 0 again, and those of
+    groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped.
+
+    Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
+    that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
+    only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
+
+    :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
+        would be changed has members; nothing was changed
+    :raises IllegalStateError: somebody else has written to a topic meanwhile
+    """
+    archive = Archive(folder)
+    manifest, credentials = archive.read(), archive.read_credentials()
+    if manifest is None:
+        raise KafkaConfigurationError(f"{folder} has no backup")
+    missing = set(topics) - {topic.name for topic in manifest.topics}
+    if missing:
+        raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
+    chosen = [topic for topic in manifest.topics if not topics or topic.name in topics]
+    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings) as consumer:
+        there = {topic.name: topic for topic in await admin.describe_topics()}
+        done = {topic.name: await _done(archive, admin, consumer, topic, there.get(topic.name)) for topic in chosen}
+        missing = {topic.name for topic in chosen} - there.keys()
+        await _check_groups(admin, manifest, missing)
+        for topic in chosen:
+            if any(done[topic.name]):
+                await _check_times(archive, admin, topic, done[topic.name])
+        restored = Restored(
+            incomplete=[topic.name for topic in chosen if not topic.is_complete],
+            has_old_offsets=any(topic.has_old_offsets for topic in chosen),
+            lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
+            may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
+        )
+        differing = await _differing_settings(admin, manifest)
+        if topics or await _may_have_topics(admin, there.values()):
+            chosen = [topic if topic.lifetime else _with_inherited(topic, differing) for topic in chosen]
+            restored.settings_left_out = {} if topics else differing
+        elif manifest.settings:  # before the topics, or a shorter retention could delete their old records at once
+            await admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", dict(manifest.settings))])
+        chosen = await _with_lifetime(admin, chosen)
+        if keep_records:
+            chosen = [replace(topic, settings={**topic.settings, **_NO_RETENTION}) for topic in chosen]
+        places: dict[TopicPartition, list[int]] = {}
+        brokers = len({broker.node_id for broker in (await admin.describe_cluster()).brokers})
+        async with AsyncProducer(**settings | _PRODUCER) as producer:
+            for topic in chosen:
+                if topic.name not in there:
+                    await admin.create_topics([_new(topic, min(topic.replication_factor, brokers))])
+                    if topic.replication_factor > brokers:
+                        on_progress(
+                            f"{topic.name}: the replication factor is {brokers}, not {topic.replication_factor}: the "
+                            "cluster has no more brokers"
+                        )
+                    afterwards = _final(topic)
+                else:
+                    afterwards = await _prepare(archive, admin, topic, done[topic.name])
+                count = restored.records
+                for number in range(topic.partitions):
+                    partition = TopicPartition(topic.name, number)
+                    records = archive.partition(topic.folder, number)
+                    places[partition] = await _write(records, producer, partition, done[topic.name][number], restored)
+                if afterwards:
+                    await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, afterwards)])
+                if await _loses_records(archive, admin, topic):
+                    restored.expired.append(topic.name)
+                restored.topics += 1
+                on_progress(f"{topic.name}: {restored.records - count} records")
+        await _restore_groups(admin, manifest, places, missing, restored)
+        if not topics:
+            await _restore_rules(admin, manifest, restored)
+            await _restore_users(admin, manifest, credentials, restored)
+        return restored
+
+
+async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str, str]:
+    """The cluster-wide settings of the backup for which this cluster has other values."""
+    here = await _broker_settings(admin, "")
+    return {name: value for name, value in manifest.settings.items() if here.get(name) != value}
+
+
+async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
+    """:raises ClusterAuthorizationFailedError: the user may not see them"""
+    resource = ConfigResource(ConfigResourceType.BROKER, name)
+    try:
+        return {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    except ClusterAuthorizationFailedError as error:
+        raise ClusterAuthorizationFailedError(
+            f"{error}. A restore needs the operation DescribeConfigs on the cluster, to see what would delete records"
+        ) from None
+
+
+async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> bool:
+    """Where there are ACLs, they may hide topics from this user."""
+    if not all(topic.is_internal for topic in visible):
+        return True
+    try:
+        return bool(await admin.describe_acls())
+    except ClusterAuthorizationFailedError:
+        return True
+    except KafkaError as error:
+        if error.error_code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        return False
+
+
+async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list[ArchivedTopic]:
+    """Topics get the retention and cleanup policy that they had as their own, if a broker has other defaults."""
+    brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
+    defaults = [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
+
+    def differing(topic: ArchivedTopic) -> dict[str, str]:
+        return {
+            name: value
+            for name, value in topic.lifetime.items()
+            if any(each.get(f"log.{name}") != value for each in defaults)
+        }
+
+    return [replace(topic, settings={**differing(topic), **topic.settings}) for topic in topics]
+
+
+def _with_inherited(topic: ArchivedTopic, cluster_wide: Mapping[str, str]) -> ArchivedTopic:
+    """Older backups do not say what applied to a topic. The cluster-wide settings of their last night come closest."""
+    inherited = {name.removeprefix("log."): value for name, value in cluster_wide.items() if name in _KEEP_RECORDS}
+    return replace(topic, settings={**inherited, **topic.settings})
+
+
+async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
+    """True if the topic has already lost its first records again, or they are older or more than it keeps."""
+    partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    if "delete" not in settings["cleanup.policy"]:
+        return False
+    starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
+    if any(start is not None and start.offset for start in starts.values()):
+        return True
+    retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
+    if any(0 <= retention_bytes < archive.partition(topic.folder, each.partition).size_bytes() for each in partitions):
+        return True
+    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    return retention_ms >= 0 and any(each and each.timestamp < time.time() * 1000 - retention_ms for each in firsts)
+
+
+async def _check_times(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> None:
+    """:raises KafkaConfigurationError: the topic lacks records, and would not keep their times"""
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    if settings.get("message.timestamp.type") == "LogAppendTime" and any(
+        sum(1 for _ in archive.partition(topic.folder, number).records()) > count for number, count in enumerate(done)
+    ):
+        raise KafkaConfigurationError(
+            f"the topic {topic.name} has a part of the records, and would give the others the time of today "
+            "(LogAppendTime); delete it first, or leave it out"
+        )
+
+
+def _new(topic: ArchivedTopic, replication_factor: int) -> NewTopic:
+    return NewTopic(
+        topic.name, topic.partitions, replication_factor, topic_configs={**topic.settings, **_WHILE_RESTORING}
+    )
+
+
+def _final(topic: ArchivedTopic) -> dict[str, str | None]:
+    return {**dict.fromkeys(_WHILE_RESTORING), **topic.settings}
+
+
+async def _prepare(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, done: list[int]) -> dict[str, str | None]:
+    """Makes a topic that exists take the records that it lacks. Returns the settings to change afterwards.
+
+    It gets those of the backup if it is empty, or if an interrupted restore has left it. Otherwise they are not
+    touched, not even for a while: after an interruption, nobody would know what they were.
+    """
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
+    entries = (await admin.describe_configs([resource]))[resource]
+    own = {entry.name: entry.value for entry in entries if entry.source == "TOPIC"}
+    if _WHILE_RESTORING.items() <= own.items():
+        return _final(topic)
+    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    if any(done) or all(first is None for first in firsts):
+        return {}
+    await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, dict(_WHILE_RESTORING))])
+    return _final(topic)
+
+
+async def _done(
+    archive: Archive, admin: AsyncAdmin, consumer: AsyncConsumer, topic: ArchivedTopic, there: TopicInfo | None
+) -> list[int]:
+    """How many records of each partition the cluster has from an earlier restore.
+
+    :raises KafkaConfigurationError: it has other records, or another number of partitions
+    """
+    if there is None:
+        return [0] * topic.partitions
+    if len(there.partitions) != topic.partitions:
+        raise KafkaConfigurationError(
+            f"the topic {topic.name} exists with {len(there.partitions)} partitions, but the backup has "
+            f"{topic.partitions}; delete it first, or leave it out"
+        )
+    partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
+    starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
+    ends = await admin.list_offsets(dict.fromkeys(partitions, _LATEST))
+    counts = []
+    for partition in partitions:
+        first, end = starts[partition], ends[partition]
+        count = 0 if end is None else end.offset
+        records = archive.partition(topic.folder, partition.partition)
+        if count and (first is None or not await _is_restored(records, consumer, partition, first.offset, count)):
+            raise KafkaConfigurationError(
+                f"the topic {topic.name} exists and has other records; delete it first, or leave it out"
+            )
+        counts.append(count)
+    return counts
+
+
+async def _is_restored(
+    records: ArchivedPartition, consumer: AsyncConsumer, partition: TopicPartition, start: int, count: int
+) -> bool:
+    """True if the last record in the cluster is the one at this place in the backup.
+
+    After a restore, retention soon deletes old records again, perhaps all. Then only their number can be compared.
+    """
+    if start == count:
+        return count == sum(1 for _ in records.records())
+    archived = None
+    for place, record in enumerate(records.records(), start=1):
+        if place == count:
+            archived = (record.timestamp, record.key, record.value)
+            break
+    consumer.assign([partition])
+    consumer.seek(partition, count - 1)
+    for _ in range(_LOOKS):
+        for last in (await consumer.poll(timeout_ms=_LOOK_MS, max_records=1)).get(partition, ()):
+            return archived == (last.timestamp, last.key, last.value)
+        if await consumer.position(partition) >= count:
+            return False  # the end of a transaction, which a restore never writes
+    raise KafkaTimeoutError(f"the last record of {partition} cannot be read; try again when it has a leader")
+
+
+async def _write(
+    records: ArchivedPartition, producer: AsyncProducer, partition: TopicPartition, done: int, restored: Restored
+) -> list[int]:
+    """Writes the records after the first `done`. Returns the offsets that all of them had, in order."""
+    places: list[int] = []
+    sent: dict[int, Awaitable[RecordMetadata]] = {}  # by the offset that each must get
+    for place, record in enumerate(records.records()):
+        places.append(record.offset)
+        if place >= done:
+            sent[place] = await producer.send(
+                partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
+            )
+            restored.records += 1
+            if place == done or len(sent) >= _UNCONFIRMED_MAX:  # the first one shows whether `done` is right
+                await _confirm(producer, partition, sent)
+    await _confirm(producer, partition, sent)
+    return places
+
+
+async def _confirm(
+    producer: AsyncProducer, partition: TopicPartition, sent: dict[int, Awaitable[RecordMetadata]]
+) -> None:
+    """Looks at each record, and forgets them: later ones are written even if an earlier one was refused.
+
+    :raises KafkaError: one was not written
+    :raises IllegalStateError: one is at another offset, so records may be doubled, and those of groups would be wrong
+    """
+    await producer.flush()
+    for place, each in sent.items():
+        try:
+            offset = (await each).offset
+        except KafkaError as error:
+            advice = "run the command again, and delete the topic first if it then says so"
+            raise error_for(error.error_code, f"{partition} is not complete: {error}; {advice}") from error
+        if offset not in (place, NONE_ID):
+            raise IllegalStateError(
+                f"record {place} of {partition} has got the offset {offset}: a producer writes there, or records of an "
+                "interrupted restore were not committed yet; stop producers, delete the topic, and run this again"
+            )
+    sent.clear()
+
+
+async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collection[str]) -> None:
+    """:raises KafkaConfigurationError: a group with offsets in one of these topics has members"""
+    wanted = [group_id for group_id, rows in manifest.groups.items() if any(row[0] in topics for row in rows)]
+    known = {listing.group_id for listing in await admin.list_consumer_groups(complete=bool(wanted))}
+    described = await admin.describe_consumer_groups([group_id for group_id in wanted if group_id in known])
+    busy = sorted(group_id for group_id, group in described.items() if group.members)
+    if busy:
+        raise KafkaConfigurationError(
+            f"consumers of {', '.join(busy)} are running, so the offsets of these groups cannot be restored; stop them "
+            "first"
+        )
+
+
+async def _restore_groups(
+    admin: AsyncAdmin,
+    manifest: Manifest,
+    places: dict[TopicPartition, list[int]],
+    missing: Collection[str],
+    restored: Restored,
+) -> None:
+    """An offset becomes the number of records before it. In topics that were not `missing`, groups keep theirs."""
+    for group_id, rows in manifest.groups.items():
+        offsets = {
+            TopicPartition(topic, partition): bisect_left(places[TopicPartition(topic, partition)], offset)
+            for topic, partition, offset in rows
+            if TopicPartition(topic, partition) in places
+        }
+        if any(partition.topic not in missing for partition in offsets):
+            committed = await admin.list_consumer_group_offsets(group_id)
+            offsets = {
+                each: offset for each, offset in offsets.items() if each.topic in missing or each not in committed
+            }
+        if offsets:
+            await admin.alter_consumer_group_offsets(group_id, offsets)
+            restored.groups += 1
+
+
+async def _restore_rules(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
+    if manifest.acls:
+        await _restore_acls(admin, manifest, restored)
+    # Older clusters took quotas for names of hosts. They never applied, and are refused now.
+    quotas = [quota for quota in manifest.client_quotas() if is_address(quota.entity.get("ip") or "::")]
+    if quotas:
+        await admin.alter_client_quotas(quotas)
+        restored.quotas = len(quotas)
+
+
+async def _restore_acls(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
+    entries = manifest.access_control_entries()
+    try:
+        await admin.create_acls(entries)
+        restored.acls = len(entries)
+    except KafkaError as error:
+        if error.error_code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        restored.acls_left_out = len(entries)
+
+
+async def _restore_users(
+    admin: AsyncAdmin, manifest: Manifest, credentials: list[StoredCredential], restored: Restored
+) -> None:
+    """Who can log in to the cluster already keeps that password: it may have been changed for a reason. Users who had
+    none any more at the last backup do not get it back: credentials can be older than that.
+    """
+    there = {each.user for each in await admin.describe_user_scram_credentials()}
+    missing = [each for each in credentials if each.user in manifest.users and each.user not in there]
+    await admin.import_scram_credentials(missing)
+    back = {credential.user for credential in missing}
+    restored.passwords = len(back)
+    restored.users = sorted(set(manifest.users) - there - back)

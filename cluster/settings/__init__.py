@@ -1,0 +1,1 @@
+"""The settings of a node: how they are declared, read from a properties file and checked."""

@@ -1,0 +1,354 @@
+"""Reads the `server.properties` of Apache Kafka as Klamm's own configuration file.
+
+Kafka's names for the same thing are translated: `broker.id`, `log.retention.hours`, `listeners=PLAINTEXT://:9092`.
+Settings that tune Kafka's threads, buffers and quotas have nothing to tune here, and are left out. A node says once,
+in its log, what it made of such a file (`Translation.remarks`).
+
+What would change who can connect, or how safe the records are, is never left out: such a setting stays as it is, and
+the node then refuses it with a message (`unknown_keys.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from ...proto.errors import KafkaConfigurationError
+from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
+from .config_errors import Complaints
+from .node_network_keys import KEY_STORE
+
+CONTROLLER_LISTENER: Final = "CONTROLLER"
+_OWN_LISTENERS: Final = frozenset({GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER, CONTROLLER_LISTENER})
+_NOT_FOR_KAFKA: Final = _OWN_LISTENERS - {KAFKA_LISTENER}
+PROTOCOL_MAP: Final = "listener.security.protocol.map"
+_PLAINTEXT: Final = "PLAINTEXT"
+_PROTECTED: Final = frozenset({"SSL", "SASL_PLAINTEXT", "SASL_SSL"})
+_OF_LISTENERS: Final = frozenset({"listeners", "advertised.listeners", PROTOCOL_MAP})
+SECURITY_PROTOCOLS: Final = _PROTECTED | {_PLAINTEXT}
+_LOOPBACK_HOST: Final = "127.0.0.1"
+_LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|\[?::1\]?", re.IGNORECASE | re.ASCII)
+_GRPC_PORT_ABOVE: Final = 100
+"""The port for other brokers and Klamm's clients is this much above the one for Kafka clients, as in the defaults."""
+_PORT_MAX: Final = 65_535
+
+_RENAMED: Final = {"broker.id": "node.id", "log.dir": "log.dirs"}
+_HOUR_MS: Final = 3_600_000
+_MINUTE_MS: Final = 60_000
+_TIMES: Final = (
+    # The most precise name wins, as in Kafka.
+    ("log.retention.ms", (("log.retention.minutes", _MINUTE_MS), ("log.retention.hours", _HOUR_MS))),
+    ("log.roll.ms", (("log.roll.hours", _HOUR_MS),)),
+    ("log.roll.jitter.ms", (("log.roll.jitter.hours", _HOUR_MS),)),
+)
+_NUMBER: Final = re.compile(r"-?[0-9]{1,15}", re.ASCII)
+
+_TUNING: Final = """
+alter.log.dirs.replication.quota.window.num alter.log.dirs.replication.quota.window.size.seconds
+auto.include.jmx.reporter background.threads broker.id.generation.enable controlled.shutdown.max.retries
+controlled.shutdown.retry.backoff.ms controller.quorum.append.linger.ms controller.quorum.election.backoff.max.ms
+controller.quorum.fetch.timeout.ms controller.quorum.request.timeout.ms controller.quorum.retry.backoff.ms
+controller.socket.timeout.ms delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests
+group.coordinator.append.linger.ms group.coordinator.rebalance.protocols group.coordinator.threads
+initial.broker.registration.timeout.ms inter.broker.protocol.version leader.imbalance.per.broker.percentage
+log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size log.cleaner.threads log.dir.failure.timeout.ms
+log.flush.offset.checkpoint.interval.ms log.flush.scheduler.interval.ms log.flush.start.offset.checkpoint.interval.ms
+log.message.downconversion.enable log.message.format.version metadata.log.max.record.bytes.between.snapshots
+metadata.log.max.snapshot.interval.ms metadata.log.segment.bytes metadata.log.segment.ms metadata.max.idle.interval.ms
+metadata.max.retention.bytes metadata.max.retention.ms num.io.threads num.network.threads
+num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads num.replica.fetchers offsets.commit.required.acks
+offsets.topic.compression.codec producer.id.expiration.check.interval.ms producer.purgatory.purge.interval.requests
+queued.max.requests replica.fetch.backoff.ms replica.fetch.max.bytes replica.fetch.min.bytes
+replica.fetch.response.max.bytes replica.fetch.wait.max.ms replica.high.watermark.checkpoint.interval.ms
+replica.socket.receive.buffer.bytes replica.socket.timeout.ms request.timeout.ms reserved.broker.max.id
+socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms socket.listen.backlog.size
+sasl.mechanism.controller.protocol sasl.mechanism.inter.broker.protocol socket.receive.buffer.bytes
+socket.send.buffer.bytes ssl.endpoint.identification.algorithm ssl.keymanager.algorithm ssl.provider
+ssl.secure.random.implementation ssl.trustmanager.algorithm telemetry.max.bytes
+transaction.abort.timed.out.transaction.cleanup.interval.ms transaction.partition.verification.enable
+transaction.remove.expired.transaction.cleanup.interval.ms
+"""
+_WITHOUT_EFFECT: Final = frozenset(_TUNING.split())
+_BEGINNINGS_WITHOUT_EFFECT: Final = (
+    "add.partitions.to.txn.",
+    "controller.quota.window.",
+    "group.share.",
+    "group.streams.",
+    "kafka.metrics.",
+    "metric.reporters",
+    "metrics.num.",
+    "metrics.recording.",
+    "metrics.sample.",
+    "quota.window.",
+    "replication.quota.window.",
+    "share.coordinator.",
+)
+_MEANS_THE_SAME: Final = {
+    "controlled.shutdown.enable": "true",
+    "delete.topic.enable": "true",
+    "remote.log.storage.system.enable": "false",
+    "security.inter.broker.protocol": _PLAINTEXT,
+    "ssl.protocol": "TLSv1.3",
+    "transaction.two.phase.commit.enable": "false",
+}
+"""With this value Klamm does what the setting asks for. With any other it does not, and refuses it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Translation:
+    """The settings under Klamm's names, and what a node should say about them, a line each."""
+
+    properties: dict[str, str]
+    remarks: tuple[str, ...] = ()
+
+
+def from_kafka(
+    properties: Mapping[str, str], roles: frozenset[str], complaints: Complaints | None = None
+) -> Translation:
+    """Translates the settings of a node with these roles: "broker", "controller" or both.
+
+    Klamm's own names pass unchanged, so that every configuration file can go through here.
+
+    With `complaints`, it adds its own to them, and leaves out what they are about. The caller then has to check them.
+
+    :raises KafkaConfigurationError: a setting of Kafka has a value that Klamm cannot follow
+    """
+    told = Complaints() if complaints is None else complaints
+    found = dict(properties)
+    remarks: list[str] = []
+    for kafkas, own in _RENAMED.items():
+        if kafkas in found:
+            value = found.pop(kafkas)
+            with told.about():
+                if kafkas == "broker.id" and found.get(own, value) != value:
+                    raise KafkaConfigurationError(f"{kafkas}={value}, but {own}={found[own]}: remove one of them")
+            found.setdefault(own, value)
+    if "broker" in roles:
+        _translate_times(found, told)
+    with told.about(*_OF_LISTENERS):
+        _translate_listeners(found, roles, remarks)
+    for name in _OF_LISTENERS & told.faulty:
+        found.pop(name, None)
+    _translate_quorum(found, roles)
+    for name, same in _MEANS_THE_SAME.items():
+        if found.get(name, "").upper() == same.upper():
+            del found[name]
+    idle = sorted(name for name in found if name in _WITHOUT_EFFECT or name.startswith(_BEGINNINGS_WITHOUT_EFFECT))
+    if idle:
+        for name in idle:
+            del found[name]
+        remarks.append(f"these settings of Apache Kafka have no effect in Klamm: {', '.join(idle)}")
+    if complaints is None:
+        told.check()
+    return Translation(found, tuple(remarks))
+
+
+def _translate_times(found: dict[str, str], complaints: Complaints) -> None:
+    for own, others in _TIMES:
+        for name, unit_ms in others:
+            text = found.pop(name, None)
+            if text is None or own in found:
+                continue
+            with complaints.about():
+                if not _NUMBER.fullmatch(text):
+                    raise KafkaConfigurationError(f"{name}={text}: must be a whole number")
+                found[own] = text if text.startswith("-") else str(int(text) * unit_ms)
+
+
+# --- listeners -----------------------------------------------------------------------------------------------------
+
+
+def _translate_listeners(found: dict[str, str], roles: frozenset[str], remarks: list[str]) -> None:
+    """Gives Kafka's listeners Klamm's names where it has its own, and adds the one that Kafka does not have: GRPC."""
+    protocols = _protocols(found.pop(PROTOCOL_MAP, ""))
+    controllers = {name.strip().upper() for name in found.pop("controller.listener.names", "").split(",")}
+    between_brokers = found.pop("inter.broker.listener.name", _PLAINTEXT).upper()
+    _check_protected("inter.broker.listener.name", between_brokers, protocols, found)
+    for name in sorted(controllers - {""} or {CONTROLLER_LISTENER}):
+        _check_protected(PROTOCOL_MAP, name, protocols, found)
+    if "listeners" in found and _is_kafkas(found["listeners"]):
+        _translate_names(found, roles, remarks, protocols, controllers, between_brokers)
+    if "broker" in roles:
+        names = {part.partition("://")[0].strip().upper() for part in found.get("listeners", "").split(",")}
+        names = names - {""} or {GRPC_LISTENER, KAFKA_LISTENER}
+        kept = [f"{name}:{protocol}" for name, protocol in protocols.items() if name in names]
+        if any(not each.endswith(f":{_PLAINTEXT}") or each.partition(":")[0] not in _OWN_LISTENERS for each in kept):
+            found[PROTOCOL_MAP] = ",".join(kept)
+
+
+def _check_protected(key: str, name: str, protocols: Mapping[str, str], found: Mapping[str, str]) -> None:
+    """Refuses to leave nodes without the protection that the file asks for."""
+    protocol = protocols.get(name, name)
+    if protocol in _PROTECTED and not (protocol == "SSL" and KEY_STORE.name in found):
+        raise KafkaConfigurationError(
+            f"{key}: {name} uses {protocol}, but nodes do not talk to each other as Kafka clients do; remove {name} "
+            f"there, and give the nodes certificates with {KEY_STORE.name} (docs/security.md)"
+        )
+
+
+def _translate_names(
+    found: dict[str, str],
+    roles: frozenset[str],
+    remarks: list[str],
+    protocols: dict[str, str],
+    controllers: set[str],
+    between_brokers: str,
+) -> None:
+    own_names = _own_names(found["listeners"], protocols, controllers)
+    listeners = _renamed(found["listeners"], "listeners", own_names)
+    advertised = _renamed(found.get("advertised.listeners", ""), "advertised.listeners", own_names)
+    advertised.pop(CONTROLLER_LISTENER, None)  # a controller is reached at its address in controller.quorum.voters
+    if "controller" not in roles:
+        listeners.pop(CONTROLLER_LISTENER, None)
+    host, port = listeners.get(CONTROLLER_LISTENER, ("", ""))
+    if port and not host:
+        if "," in found.get("controller.quorum.voters", ""):
+            # Not its own name in the list of voters, which many systems give a loopback address.
+            listeners[CONTROLLER_LISTENER] = ("0.0.0.0", port)
+        else:  # it is alone, and listens where it looks for itself
+            del listeners[CONTROLLER_LISTENER]
+    clients = [name for name in listeners if name not in _NOT_FOR_KAFKA]
+    if clients and "broker" in roles:
+        for name in clients:
+            _complete(name, listeners, advertised, remarks)
+        is_secure = any(protocols.get(name, name) in _PROTECTED for name in clients)
+        if GRPC_LISTENER not in listeners:
+            # Other brokers find it where those of Kafka would: the address for clients may lead them elsewhere.
+            inner = own_names.get(between_brokers, "")
+            _add_grpc(inner if inner in clients else clients[0], listeners, advertised, remarks, is_secure=is_secure)
+    for key, named in (("listeners", listeners), ("advertised.listeners", advertised)):
+        found.pop(key, None)
+        if named:
+            found[key] = ",".join(f"{name}://{host}:{port}" for name, (host, port) in named.items())
+
+
+def _complete(
+    name: str, listeners: dict[str, tuple[str, str]], advertised: Mapping[str, tuple[str, str]], remarks: list[str]
+) -> None:
+    """Fills in the host of a listener, which Kafka lets one leave out."""
+    host, port = listeners[name]
+    if host:
+        return
+    # For Kafka this means every interface. Here that takes a word: an advertised address that others can use.
+    told, _ = advertised.get(name, ("", ""))
+    host = "0.0.0.0" if told and not _LOOPBACK.fullmatch(told) else _LOOPBACK_HOST
+    listeners[name] = (host, port)
+    if host == _LOOPBACK_HOST:
+        shown = _PLAINTEXT if name == KAFKA_LISTENER else name
+        remarks.append(
+            f"listeners names no host for port {port}, so only this machine can connect; for others, set "
+            f"advertised.listeners={shown}://<this machine's address>:{port}"
+        )
+
+
+def _add_grpc(
+    kafka: str,
+    listeners: dict[str, tuple[str, str]],
+    advertised: dict[str, tuple[str, str]],
+    remarks: list[str],
+    *,
+    is_secure: bool,
+) -> None:
+    """Adds the listener for other brokers and Klamm's clients, near the one for Kafka clients.
+
+    If those must log in, it is open to this machine alone: nobody should find a second door that is not locked.
+    """
+    host, port = listeners[kafka]
+    if not port.isdecimal() or int(port) + _GRPC_PORT_ABOVE > _PORT_MAX:
+        raise KafkaConfigurationError(f"listeners: add {GRPC_LISTENER}://host:port; brokers use it for replication")
+    own_port = str(int(port) + _GRPC_PORT_ABOVE) if int(port) else port
+    listeners[GRPC_LISTENER] = (_LOOPBACK_HOST if is_secure else host, own_port)
+    told, _ = advertised.get(kafka, ("", ""))
+    if told and not is_secure:
+        advertised.setdefault(GRPC_LISTENER, (told, own_port))
+    where = f"port {own_port} of this machine" if is_secure else f"port {own_port}"
+    remarks.append(
+        f"other brokers and Klamm's own clients connect to {where}; to change it, add {GRPC_LISTENER}://host:port to "
+        "listeners"
+    )
+
+
+def _is_kafkas(listeners: str) -> bool:
+    """True if a listener has one of Kafka's names, or no host for controllers, which Kafka allows."""
+    parts = [part.strip().upper() for part in listeners.split(",")]
+    return any(
+        ("://" in part and part.partition("://")[0] not in _OWN_LISTENERS)
+        or part.startswith(f"{CONTROLLER_LISTENER}://:")
+        for part in parts
+    )
+
+
+def _own_names(listeners: str, protocols: Mapping[str, str], controllers: set[str]) -> dict[str, str]:
+    """Klamm's name for each listener. Names are free, but a single one without TLS and SASL is called KAFKA.
+
+    So the brokers of a cluster agree on the name, whatever their files call it.
+    """
+    names = [part.partition("://")[0].strip().upper() for part in listeners.split(",") if part.strip()]
+    own_names = {name: CONTROLLER_LISTENER if name in controllers else name for name in names}
+    free = [name for name, own in own_names.items() if own not in _OWN_LISTENERS]
+    for name in free:
+        if protocols.get(name, name) not in SECURITY_PROTOCOLS:
+            raise KafkaConfigurationError(
+                f"listeners: unknown listener {name}; Kafka clients connect to {KAFKA_LISTENER}://host:port, other "
+                f"brokers and Klamm clients to {GRPC_LISTENER}://host:port. To use another name, add {name}:PLAINTEXT, "
+                f"or another protocol than PLAINTEXT, to {PROTOCOL_MAP}"
+            )
+    if len(free) == 1 and KAFKA_LISTENER not in own_names and protocols.get(free[0], free[0]) == _PLAINTEXT:
+        own_names[free[0]] = KAFKA_LISTENER
+    return own_names
+
+
+def _renamed(text: str, key: str, own_names: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Host and port of each listener by Klamm's name for it."""
+    renamed: dict[str, tuple[str, str]] = {}
+    for part in filter(None, map(str.strip, text.split(","))):
+        name, separator, address = part.partition("://")
+        host, colon, port = address.rpartition(":")
+        if not separator or not colon:
+            raise KafkaConfigurationError(f"{key}: {part!r} must have the form NAME://host:port")
+        own = own_names.get(name.upper(), name.upper())
+        if own in renamed:
+            raise KafkaConfigurationError(
+                f"{key}: {part} is a second listener {own}; remove it or give it another name"
+            )
+        renamed[own] = (host, port)
+    return renamed
+
+
+def _protocols(text: str) -> dict[str, str]:
+    """`listener.security.protocol.map`: NAME:PROTOCOL pairs."""
+    protocols: dict[str, str] = {}
+    for part in filter(None, map(str.strip, text.split(","))):
+        name, _, protocol = (word.strip().upper() for word in part.partition(":"))
+        if not name or protocol not in SECURITY_PROTOCOLS:
+            raise KafkaConfigurationError(
+                f"{PROTOCOL_MAP}: {part!r} must have the form NAME:PROTOCOL; the protocols are "
+                f"{', '.join(sorted(SECURITY_PROTOCOLS))}"
+            )
+        protocols[name] = protocol
+    return protocols
+
+
+# --- the quorum ----------------------------------------------------------------------------------------------------
+
+
+def _translate_quorum(found: dict[str, str], roles: frozenset[str]) -> None:
+    """Kafka's brokers and controllers may both name the quorum in either way."""
+    voters, servers = found.get("controller.quorum.voters"), found.get("controller.quorum.bootstrap.servers")
+    if "controller" not in roles:
+        if voters is not None:
+            found.pop("controller.quorum.voters")
+            addresses = (part.rpartition("@")[2].strip() for part in voters.split(","))
+            found.setdefault("controller.quorum.bootstrap.servers", ",".join(addresses))
+        return
+    if voters is None and servers is not None and "," not in servers and "node.id" in found:
+        # A single controller is the whole quorum. With more of them, only the file can tell which id is at which host.
+        found["controller.quorum.voters"] = f"{found['node.id']}@{servers.strip()}"
+        found.pop("controller.quorum.bootstrap.servers")
+    if "metadata.log.dir" not in found and "log.dirs" in found:
+        if "broker" in roles:  # which refuses to have several
+            found["metadata.log.dir"] = found["log.dirs"].partition(",")[0].rstrip("/") + "/metadata"
+        elif "," not in found["log.dirs"]:
+            found["metadata.log.dir"] = found.pop("log.dirs")

@@ -1,0 +1,289 @@
+"""Reads the configuration file of a node: `key=value` lines in, typed values out.
+
+The format is that of Kafka's `server.properties`, without escapes: one `key=value` per line, `#` or `!` starts a
+comment line, and spaces around key and value are ignored. A value goes on in the next line if its line ends with a
+backslash. An unknown key is an error here, where Kafka only warns: otherwise a typing error would silently leave the
+default in force.
+
+No message quotes the value of a sensitive key, such as a password, or a line that could be a part of one.
+
+Each role declares its keys once, as `NodeConfigKey` values, and gets typed values back:
+
+    NODE_ID = NodeConfigKey("node.id", parse_int(minimum=0), REQUIRED, "the id of this node")
+    values = ConfigDefinition((NODE_ID,)).resolve(parse_properties(text))
+    values[NODE_ID]  # an int
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+from ...proto.errors import KafkaConfigurationError
+from .config_errors import AlreadyToldError, Complaints
+
+T = TypeVar("T")
+
+PORT_MAX: Final = 65_535
+_PROGRAMS: Final = {
+    frozenset({"broker"}): "klamm.broker",
+    frozenset({"controller"}): "klamm.controller",
+    frozenset({"broker", "controller"}): "klamm.deploy.node",
+}
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
+_JAVA_SEPARATOR: Final = re.compile(r"[:\s]")
+"""Java takes these in place of `=`. In front of an `=`, they would make a part of a password the name of a key."""
+_KEY: Final = re.compile(r"[a-z]+(\.[a-z]+)+", re.ASCII)
+
+
+class _Required(Enum):
+    REQUIRED = "required"
+
+
+REQUIRED: Final = _Required.REQUIRED
+"""In place of a default: the file must set the key."""
+
+
+class Address(NamedTuple):
+    """A host and a port."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeConfigKey(Generic[T]):
+    """One key: its parser, its default and its description."""
+
+    name: str
+    parse: Callable[[str], T]  # raises ValueError with a message such as "must be a whole number"
+    default: T | _Required
+    documentation: str
+    is_sensitive: bool = False  # a password or a private key: no answer, log or message may show it
+
+
+class ConfigValues:
+    """Typed values by key."""
+
+    def __init__(self, values: Mapping[str, Any], given: frozenset[str]) -> None:
+        self._values = values
+        self._given = given
+
+    def __getitem__(self, key: NodeConfigKey[T]) -> T:
+        """The value of a key that the definition declares. :raises AlreadyToldError: the file's value is not valid"""
+        if key.name not in self._values:
+            raise AlreadyToldError(f"{key.name} is not valid")
+        value: T = self._values[key.name]
+        return value
+
+    def is_given(self, key: NodeConfigKey[Any]) -> bool:
+        """True if the file sets the key; False if the default applies."""
+        return key.name in self._given
+
+
+class ConfigDefinition:
+    """All keys of one role."""
+
+    def __init__(self, keys: Iterable[NodeConfigKey[Any]], role: str = "", prefixes: tuple[str, ...] = ()) -> None:
+        """`role` is "broker" or "controller"; the error for a key of the other role says so.
+
+        Keys with one of the `prefixes` are left to somebody else.
+        """
+        self.keys: Final = {key.name: key for key in keys}
+        self.prefixes: Final = prefixes
+        self._role = role
+
+    def knows(self, name: str) -> bool:
+        """True if a file of this role may have the key."""
+        return name in self.keys or name.startswith(self.prefixes)
+
+    def resolve(self, properties: Mapping[str, str], complaints: Complaints | None = None) -> ConfigValues:
+        """Reads each property by its key and fills in the defaults.
+
+        With `complaints`, it adds its own to them. The caller then has to check them.
+
+        :raises KafkaConfigurationError: unknown keys, missing ones, and values that are not valid; names all of them
+        """
+        found = Complaints() if complaints is None else complaints
+        with found.about():
+            self.check_names(properties)
+        values: dict[str, Any] = {}
+        for name, key in self.keys.items():
+            if name not in found.faulty:
+                with found.about(name):
+                    values[name] = _read(key, properties.get(name))
+        if complaints is None:
+            found.check()
+        return ConfigValues(values, frozenset(properties))
+
+    def check_names(self, properties: Mapping[str, str]) -> None:
+        """Refuses unknown keys. :raises KafkaConfigurationError: lists all of them, with what to write instead."""
+        unknown = [name for name in properties if not self.knows(name)]
+        if unknown:
+            from .unknown_keys import unknown_keys_message  # imported here, so that only an invalid file pays for it
+
+            raise KafkaConfigurationError(unknown_keys_message(unknown, self.keys, self._role))
+
+
+def _read(key: NodeConfigKey[T], text: str | None) -> T:
+    if text is None:
+        if isinstance(key.default, _Required):
+            raise KafkaConfigurationError(f"{key.name} is required. {key.documentation}")
+        return key.default
+    try:
+        return key.parse(text)
+    except ValueError as error:
+        shown = key.name if key.is_sensitive or "PRIVATE KEY" in text else f"{key.name}={text}"
+        raise KafkaConfigurationError(f"{shown}: {error}") from None
+
+
+def parse_properties(text: str) -> dict[str, str]:
+    """The `key=value` lines of a configuration file.
+
+    :raises KafkaConfigurationError: a line without `=`, an empty key, or a key given twice; names the line
+    """
+    properties: dict[str, str] = {}
+    for number, line in _joined_lines(text):
+        name, equals, value = line.partition("=")
+        name, value = name.strip(), value.strip()
+        if not equals or not name or _JAVA_SEPARATOR.search(name):
+            shown = f": {line!r}" if _KEY.fullmatch(line) else ""
+            raise KafkaConfigurationError(f"line {number}{shown} must have the form key=value")
+        if name in properties:
+            raise KafkaConfigurationError(f"line {number}: {name} is set twice")
+        if "-----BEGIN " in value and "-----END " not in value:
+            raise KafkaConfigurationError(
+                f"line {number}: {name} has more than one line; write a backslash at the end of each but the last"
+            )
+        properties[name] = value
+    return properties
+
+
+def _joined_lines(text: str) -> Iterator[tuple[int, str]]:
+    """The lines that say something, each with the number of its first part."""
+    parts: list[str] = []
+    begun = 0
+    for number, raw_line in enumerate(text.splitlines(), start=1):
+        line = raw_line.strip().removeprefix("\ufeff")
+        if not parts:
+            if not line or line[0] in "#!":
+                continue
+            begun = number
+        if line.endswith("\\"):
+            parts.append(line[:-1])
+            continue
+        yield begun, "".join((*parts, line))
+        parts = []
+    if parts:
+        yield begun, "".join(parts)
+
+
+def without_process_roles(properties: Mapping[str, str], program: str) -> dict[str, str]:
+    """Returns the properties without `process.roles`, which Kafka's files have. `program` is such as "klamm.broker".
+
+    :raises KafkaConfigurationError: the roles belong to another program
+    """
+    rest = dict(properties)
+    text = rest.pop("process.roles", None)
+    if text is None:
+        return rest
+    fitting = _PROGRAMS.get(frozenset(role.strip() for role in text.split(",")))
+    if fitting is None:
+        raise KafkaConfigurationError(
+            f"process.roles={text}: must be broker, controller, or both, separated by a comma"
+        )
+    if fitting != program:
+        raise KafkaConfigurationError(
+            f"process.roles={text}: start a node with these roles with `python -m {fitting}`, not with {program}"
+        )
+    return rest
+
+
+def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]:
+    """Returns a parser for whole numbers from `minimum` to `maximum`."""
+
+    def parse(text: str) -> int:
+        if not _INTEGER.fullmatch(text):
+            raise ValueError("must be a whole number")
+        value = int(text)
+        if not minimum <= value <= maximum:
+            raise ValueError(f"must be between {minimum} and {maximum}")
+        return value
+
+    return parse
+
+
+def parse_bool(text: str) -> bool:
+    """Reads true or false, in upper or lower case, as Kafka does."""
+    lowered = text.lower()
+    if lowered not in ("true", "false"):
+        raise ValueError("must be true or false")
+    return lowered == "true"
+
+
+def parse_text(text: str) -> str:
+    """Reads any text that is not empty."""
+    if not text:
+        raise ValueError("must not be empty")
+    return text
+
+
+def parse_address(text: str) -> Address:
+    """Reads `host:port`, with an IPv6 address in brackets. With port 0 the operating system picks a free port."""
+    host, colon, port = text.strip().rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > PORT_MAX:
+        raise ValueError(f"{text!r} must have the form host:port")
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    elif ":" in host:
+        raise ValueError(f"{text!r}: an IPv6 address must be in brackets, such as [::1]:9092")
+    if not host:
+        raise ValueError(f"{text!r} has no host; to listen on all interfaces, use 0.0.0.0")
+    return Address(host, int(port))
+
+
+def parse_addresses(text: str) -> tuple[Address, ...]:
+    """Reads `host:port,host:port`. Port 0 is refused, because nobody can connect to it."""
+    addresses = tuple(parse_address(part) for part in text.split(",") if part.strip())
+    if not addresses:
+        raise ValueError("must have at least one host:port")
+    for address in addresses:
+        if address.port == 0:
+            raise ValueError(f"{address}: port 0 is not a port to connect to")
+    return addresses
+
+
+def parse_listeners(text: str) -> Mapping[str, Address]:
+    """Reads `NAME://host:port,NAME://host:port`. Each name may appear once."""
+    listeners: dict[str, Address] = {}
+    for part in text.split(","):
+        name, separator, address = part.strip().partition("://")
+        if not separator or not name:
+            raise ValueError(f"{part.strip()!r} must have the form NAME://host:port")
+        if name.upper() in listeners:
+            raise ValueError(f"listener {name} is listed twice")
+        listeners[name.upper()] = parse_address(address)
+    return listeners
+
+
+def parse_voters(text: str) -> Mapping[int, Address]:
+    """Reads `id@host:port,id@host:port`, the controllers of the quorum. An even number of them would add no safety."""
+    voters: dict[int, Address] = {}
+    for part in text.split(","):
+        node_id, at, address = part.strip().partition("@")
+        if not at or not node_id.isdecimal():
+            raise ValueError(f"{part.strip()!r} must have the form id@host:port")
+        if int(node_id) in voters:
+            raise ValueError(f"controller {int(node_id)} is listed twice")
+        voters[int(node_id)] = parse_address(address)
+    if len(voters) % 2 == 0:
+        raise ValueError(f"there are {len(voters)} voters; a quorum needs an odd number, such as 1, 3 or 5")
+    if len(set(voters.values())) < len(voters):
+        raise ValueError("two voters have the same address")
+    return voters

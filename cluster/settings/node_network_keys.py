@@ -1,0 +1,110 @@
+"""The settings that say how a node reaches the others of its cluster, and how it proves who it is."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from ...proto.errors import KafkaConfigurationError
+from ...proto.identifiers import NODES_LISTENER
+from ...proto.transport.node_identity import NodeRole, own_name
+from ...proto.transport.node_network import NodeNetwork
+from ...proto.transport.tls.certificates import Certificates, TlsFiles, TlsStores
+from .node_config import Address, ConfigValues, NodeConfigKey, parse_text
+
+_PREFIX: Final = f"listener.name.{NODES_LISTENER.lower()}.ssl"
+_LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.ASCII)
+
+SOCKET_DIR: NodeConfigKey[str | None] = NodeConfigKey(
+    "node.socket.dir",
+    parse_text,
+    None,
+    "If all nodes run on this machine: the directory through which they reach each other, instead of over TCP. Only "
+    "the user of the nodes may enter it, so nobody else can pose as a node. It must be the same for all nodes.",
+)
+KEY_STORE: NodeConfigKey[str | None] = NodeConfigKey(
+    f"{_PREFIX}.keystore.location",
+    parse_text,
+    None,
+    "If nodes run on several machines: the PEM file with this node's private key, its certificate, and the "
+    "certificates of those who issued it. Nodes then encrypt what they say to each other, and prove who they are "
+    "([security.md](security.md)). The file is read again when it changes.",
+)
+KEY_PASSWORD: NodeConfigKey[str | None] = NodeConfigKey(
+    f"{_PREFIX}.key.password",
+    parse_text,
+    None,
+    "The password of this private key, if it is encrypted.",
+    is_sensitive=True,
+)
+TRUST_STORE: NodeConfigKey[str | None] = NodeConfigKey(
+    f"{_PREFIX}.truststore.location",
+    parse_text,
+    None,
+    "The PEM file with the certificates of the authorities (CAs) that issue the certificates of nodes. It is read "
+    "again when it changes.",
+)
+NODE_NETWORK_KEYS: Final = (SOCKET_DIR, KEY_STORE, KEY_PASSWORD, TRUST_STORE)
+
+
+def node_network(values: ConfigValues, role: NodeRole, node_id: int) -> NodeNetwork:
+    """The settings of one node.
+
+    :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
+    """
+    folder, key_store, trust_store = values[SOCKET_DIR], values[KEY_STORE], values[TRUST_STORE]
+    if folder is not None and (key_store or trust_store):
+        raise KafkaConfigurationError(
+            f"{SOCKET_DIR.name}: nodes on one machine need no certificates, and nodes on several machines cannot use "
+            f"a directory; remove it, or {_PREFIX}.*"
+        )
+    if key_store is None and trust_store is None:
+        return NodeNetwork(None if folder is None else Path(folder))
+    if key_store is None or trust_store is None:
+        missing = KEY_STORE if key_store is None else TRUST_STORE
+        raise KafkaConfigurationError(f"{missing.name} is required, too; docs/security.md shows what nodes need")
+    return network_with_certificates(Path(key_store), Path(trust_store), role, node_id, values[KEY_PASSWORD])
+
+
+def network_with_certificates(
+    key_store: Path, trust_store: Path, role: NodeRole, node_id: int, key_password: str | None = None
+) -> NodeNetwork:
+    """A network over TCP in which this node is the one that its certificate names.
+
+    :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
+    """
+    clusters: list[str] = []
+
+    def check(stores: TlsStores) -> None:
+        """Called again for new certificates. They must be of the same node, and other nodes must accept them."""
+        from ...proto.transport.tls.grpc_credentials import check_key
+        from ...proto.transport.tls.self_check import check_trust
+
+        if stores.key_store is None:
+            raise KafkaConfigurationError(f"{key_store}: has no private key")
+        try:
+            cluster = own_name(stores.key_store.names.uris, role, node_id).cluster
+            if clusters and cluster != clusters[0]:
+                raise KafkaConfigurationError(f"is for the cluster {cluster}, and this is {clusters[0]}")
+            check_key(stores)
+            check_trust(stores)
+        except KafkaConfigurationError as error:
+            raise KafkaConfigurationError(f"{key_store}: {error}") from None
+        clusters[:] = [cluster]
+
+    certificates = Certificates(TlsFiles((key_store,), (trust_store,), key_password), check=check)
+    return NodeNetwork(certificates=certificates, cluster=clusters[0])
+
+
+def open_network_remarks(network: NodeNetwork, listeners: Iterable[Address]) -> tuple[str, ...]:
+    """What a node's log should say if strangers could pose as nodes at these listeners."""
+    if network.is_closed:
+        return ()
+    return tuple(
+        f"whoever reaches {address} can pose as a node, read all data and change the cluster; give certificates to the "
+        f"nodes (`klamm certs`, {_PREFIX}.*), or let only nodes reach this port"
+        for address in listeners
+        if not _LOOPBACK.fullmatch(address.host)
+    )

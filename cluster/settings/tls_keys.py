@@ -1,0 +1,270 @@
+"""The settings for TLS, under Kafka's names (KIP-651): PEM in files, or in the configuration file itself."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from ...proto.errors import KafkaConfigurationError
+from ...proto.transport.tls.certificates import Certificates, Source, TlsFiles, TlsStores
+from ...proto.transport.tls.names import CertificateNames
+from .node_config import ConfigValues, NodeConfigKey, parse_bool, parse_text
+
+_CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
+_VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_SUITES_OF_TLS_1_3: Final = frozenset(
+    {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
+)
+_JAVA_SUITE: Final = re.compile(
+    r"TLS_(?P<exchange>ECDHE_ECDSA|ECDHE_RSA|DHE_RSA)_WITH_(?:AES_(?P<bits>128|256)_GCM|CHACHA20_POLY1305)_SHA(256|384)"
+)
+_PEM_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]{1,40})-----(.*?)-----END \1-----", re.DOTALL)
+_PEM_LINE: Final = 64
+
+
+def _parse_store_type(text: str) -> str:
+    if text.upper() != "PEM":
+        raise ValueError(
+            "must be PEM; convert a Java key store with `keytool -importkeystore -srckeystore FILE.jks -destkeystore "
+            "FILE.p12 -deststoretype PKCS12`, then any FILE.p12 with `openssl pkcs12 -in FILE.p12 -nodes -out FILE.pem`"
+        )
+    return "PEM"
+
+
+def _parse_pem(text: str) -> str:
+    """Text in one line, as the configuration file has it, or with `\\n` as in Java. PEM needs its lines."""
+    text = text.replace("\\n", "\n")
+    blocks = []
+    for label, body in _PEM_BLOCK.findall(text):
+        packed = re.sub(r"\s+", "", body)
+        if ":" in packed:  # an old format with headers, which cannot do without its own lines
+            raise ValueError("must be PKCS#8; convert the key with `openssl pkcs8 -topk8 -in KEY.pem -out NEW.pem`")
+        lines = [packed[start : start + _PEM_LINE] for start in range(0, len(packed), _PEM_LINE)]
+        blocks.append("\n".join((f"-----BEGIN {label}-----", *lines, f"-----END {label}-----", "")))
+    if not blocks:
+        raise ValueError("must be PEM text: -----BEGIN ...----- and so on; for a file, use the key with .location")
+    return "".join(blocks)
+
+
+def _parse_certificates(text: str) -> str:
+    if "PRIVATE KEY" in text:
+        raise ValueError(f"must not have a private key, which clients could read here; that is for {KEYSTORE_KEY.name}")
+    return _parse_pem(text)
+
+
+def _parse_location(text: str) -> str:
+    if "-----BEGIN " in text:
+        raise ValueError("must be the path of a file; for PEM text itself there are other keys that begin with ssl.")
+    return parse_text(text)
+
+
+def _parse_client_auth(text: str) -> str:
+    if text.lower() not in _CLIENT_AUTH:
+        raise ValueError(f"must be {', '.join(_CLIENT_AUTH)}")
+    return text.lower()
+
+
+def _parse_versions(text: str) -> tuple[str, ...]:
+    names = {name.strip() for name in text.split(",") if name.strip()}
+    if not names or not names <= _VERSIONS.keys():
+        raise ValueError(f"must be {' or '.join(_VERSIONS)}, or both with a comma; older versions are not safe")
+    return tuple(sorted(names))
+
+
+def _parse_suites(text: str) -> str:
+    """Java's names, as Kafka has them, or OpenSSL's. Returns OpenSSL's, and "" for its default."""
+    names = {name.strip() for name in text.split(",") if name.strip()}
+    old = names - _SUITES_OF_TLS_1_3
+    if old != names and not names >= _SUITES_OF_TLS_1_3:
+        raise ValueError(
+            f"cannot choose among the suites of TLSv1.3; name all of them ({', '.join(sorted(_SUITES_OF_TLS_1_3))}), "
+            "or none"
+        )
+    known = ":".join(sorted(map(_openssl_name, old)))
+    if known:
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).set_ciphers(known)
+        except ssl.SSLError:
+            raise ValueError("has no cipher suite that OpenSSL knows") from None
+    return known
+
+
+def _openssl_name(name: str) -> str:
+    found = _JAVA_SUITE.fullmatch(name)
+    if found is None:
+        if name.startswith("TLS_"):
+            raise ValueError(f"{name} is not supported; use suites with ECDHE or DHE, and GCM or CHACHA20")
+        return name
+    exchange = found["exchange"].replace("_", "-")
+    return f"{exchange}-AES{found['bits']}-GCM-SHA{found[3]}" if found["bits"] else f"{exchange}-CHACHA20-POLY1305"
+
+
+KEYSTORE_TYPE = NodeConfigKey("ssl.keystore.type", _parse_store_type, "PEM", "The format of the key store: PEM.")
+KEYSTORE_LOCATION: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.keystore.location",
+    _parse_location,
+    None,
+    "The PEM file with the private key, its certificate, and those of its issuers, in this order. The node looks at it "
+    "once a minute, and uses a new certificate without a restart.",
+)
+KEYSTORE_KEY: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.keystore.key", _parse_pem, None, "The private key itself, in PEM, instead of a file.", is_sensitive=True
+)
+KEYSTORE_CHAIN: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.keystore.certificate.chain",
+    _parse_certificates,
+    None,
+    "The certificate for `ssl.keystore.key`, and those of its issuers, in PEM.",
+)
+KEY_PASSWORD: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.key.password", parse_text, None, "The password of the private key, if it is encrypted.", is_sensitive=True
+)
+TRUSTSTORE_TYPE = NodeConfigKey("ssl.truststore.type", _parse_store_type, "PEM", "The format of the trust store: PEM.")
+TRUSTSTORE_LOCATION: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.truststore.location",
+    _parse_location,
+    None,
+    "The PEM file with the certificates of the authorities (CAs) that clients' certificates must come from.",
+)
+TRUSTSTORE_CERTIFICATES: NodeConfigKey[str | None] = NodeConfigKey(
+    "ssl.truststore.certificates",
+    _parse_certificates,
+    None,
+    "These certificates themselves, in PEM, instead of a file.",
+)
+CLIENT_AUTH = NodeConfigKey(
+    "ssl.client.auth",
+    _parse_client_auth,
+    "none",
+    "Whether clients show a certificate: none, requested (they may), or required.",
+)
+ENABLED_PROTOCOLS: NodeConfigKey[tuple[str, ...]] = NodeConfigKey(
+    "ssl.enabled.protocols",
+    _parse_versions,
+    tuple(_VERSIONS),
+    "The versions of TLS that clients may use: TLSv1.2, TLSv1.3, or both.",
+)
+CIPHER_SUITES = NodeConfigKey(
+    "ssl.cipher.suites",
+    _parse_suites,
+    "",
+    "The cipher suites for TLSv1.2, by Java's or OpenSSL's names. Default: safe ones.",
+)
+ALLOW_DN_CHANGES = NodeConfigKey(
+    "ssl.allow.dn.changes",
+    parse_bool,
+    False,
+    "Whether a certificate that replaces another while the node runs may have another subject.",
+)
+ALLOW_SAN_CHANGES = NodeConfigKey(
+    "ssl.allow.san.changes",
+    parse_bool,
+    False,
+    "Whether such a certificate may lack some of the other names of the one before.",
+)
+TLS_KEYS: Final = (
+    KEYSTORE_TYPE,
+    KEYSTORE_LOCATION,
+    KEYSTORE_KEY,
+    KEYSTORE_CHAIN,
+    KEY_PASSWORD,
+    TRUSTSTORE_TYPE,
+    TRUSTSTORE_LOCATION,
+    TRUSTSTORE_CERTIFICATES,
+    CLIENT_AUTH,
+    ENABLED_PROTOCOLS,
+    CIPHER_SUITES,
+    ALLOW_DN_CHANGES,
+    ALLOW_SAN_CHANGES,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class TlsConfig:
+    """How one listener speaks TLS."""
+
+    files: TlsFiles
+    client_auth: ssl.VerifyMode = ssl.CERT_NONE
+    versions: tuple[ssl.TLSVersion, ...] = tuple(_VERSIONS.values())
+    ciphers: str = ""  # OpenSSL's names; "": its default
+    may_change_subject: bool = False  # when certificates are exchanged while the node runs
+    may_lose_names: bool = False
+
+    def open(self) -> Certificates:
+        """Reads the certificates. :raises KafkaConfigurationError: they cannot be used; says what to do"""
+        return Certificates(self.files, check=_SameHost(self))
+
+    def configure(self, context: ssl.SSLContext) -> None:
+        """Sets what the certificates do not say."""
+        context.minimum_version, context.maximum_version = self.versions[0], self.versions[-1]
+        if self.ciphers:
+            context.set_ciphers(self.ciphers)
+
+
+def tls_config(values: ConfigValues) -> TlsConfig:
+    """The settings of one listener.
+
+    :raises KafkaConfigurationError: there is no key, or no trust in clients' certificates; says what to set
+    """
+    key_store = _sources(values, KEYSTORE_LOCATION, KEYSTORE_KEY, KEYSTORE_CHAIN)
+    trust_store = _sources(values, TRUSTSTORE_LOCATION, TRUSTSTORE_CERTIFICATES)
+    if not key_store:
+        raise KafkaConfigurationError(
+            f"set {KEYSTORE_LOCATION.name} to a PEM file with the private key and the certificate of this node"
+        )
+    client_auth = _CLIENT_AUTH[values[CLIENT_AUTH]]
+    if not trust_store and client_auth is not ssl.CERT_NONE:
+        raise KafkaConfigurationError(
+            f"set {TRUSTSTORE_LOCATION.name} to a PEM file with the authorities (CAs) that issue clients' certificates"
+        )
+    return TlsConfig(
+        TlsFiles(key_store, trust_store, values[KEY_PASSWORD]),
+        client_auth,
+        tuple(_VERSIONS[name] for name in values[ENABLED_PROTOCOLS]),
+        values[CIPHER_SUITES],
+        values[ALLOW_DN_CHANGES],
+        values[ALLOW_SAN_CHANGES],
+    )
+
+
+class _SameHost:
+    """Refuses to exchange a certificate for that of another host, which would lock out all clients."""
+
+    def __init__(self, config: TlsConfig) -> None:
+        self._config = config
+        self._names: CertificateNames | None = None
+
+    def __call__(self, stores: TlsStores) -> None:
+        if stores.key_store is None:
+            return
+        old, new = self._names, stores.key_store.names
+        if old is not None:
+            if new.subject != old.subject and not self._config.may_change_subject:
+                raise KafkaConfigurationError(
+                    f"the new certificate is for {new.subject!r}, the old one for {old.subject!r}; if that is right, "
+                    f"set {ALLOW_DN_CHANGES.name}=true and restart"
+                )
+            lost = {*old.dns, *old.ips, *old.uris} - {*new.dns, *new.ips, *new.uris}
+            if lost and not self._config.may_lose_names:
+                raise KafkaConfigurationError(
+                    f"the new certificate lacks the name {min(lost)}; if that is right, set "
+                    f"{ALLOW_SAN_CHANGES.name}=true and restart"
+                )
+        self._names = new
+
+
+def _sources(
+    values: ConfigValues, location: NodeConfigKey[str | None], *inline: NodeConfigKey[str | None]
+) -> tuple[Source, ...]:
+    """One file, or all the texts."""
+    path, texts = values[location], [values[key] for key in inline]
+    if path is None:
+        if any(texts) and not all(texts):
+            raise KafkaConfigurationError(f"set {' and '.join(key.name for key in inline)}: one needs the other")
+        return tuple(text for text in texts if text)
+    if any(texts):
+        raise KafkaConfigurationError(f"set either {location.name} or {' and '.join(key.name for key in inline)}")
+    return (Path(path),)

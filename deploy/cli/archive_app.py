@@ -1,0 +1,139 @@
+"""`klamm backup` and `klamm restore`."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from ..terminal.output import BootstrapServers, client_errors, fail, reachable_servers, say
+from .completion import complete_topic
+
+Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]
+Topics = Annotated[
+    list[str] | None,
+    typer.Option("--topic", "-t", autocompletion=complete_topic, help="Only this topic. Can be repeated."),
+]
+
+
+def backup(
+    directory: Directory,
+    topics: Topics = None,
+    with_credentials: Annotated[
+        bool,
+        typer.Option(
+            "--with-credentials",
+            help="Also save the salted hashes of passwords, so that users can log in after a restore. Only super users "
+            "may do this. Keep the directory as safe as the passwords.",
+        ),
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Copy the content of a cluster into a directory.
+
+    That is topics, offsets, settings, ACLs and quotas. The next backup into
+    the same directory adds only new records.
+    """
+    import asyncio
+
+    from ...client.operations.archive.archive import CREDENTIALS
+    from ...client.operations.archive.backup import back_up
+
+    with client_errors():
+        settings = _settings(bootstrap_servers)
+        copied = asyncio.run(back_up(directory, topics or (), print, with_credentials=with_credentials, **settings))
+    say(f"Copied {copied.records} records of {copied.topics} topics to {directory}.")
+    if copied.may_lack_topics:
+        say("The cluster has ACLs. Topics and groups that this user may not describe are not in the backup.")
+    for topic, earlier in copied.renamed.items():
+        say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
+    if with_credentials and not copied.passwords:
+        say("No user has a password.")
+    elif with_credentials:
+        say(f"{directory / CREDENTIALS} has the passwords of {copied.passwords} users, as salted hashes.")
+    elif (directory / CREDENTIALS).exists():
+        say(
+            f"{directory / CREDENTIALS} is from an earlier backup, and stays as it is. It lacks passwords that were "
+            "changed since then. To renew it, use --with-credentials."
+        )
+    if copied.missed:
+        say(
+            f"{copied.missed} offsets were deleted before this backup could copy them. Make backups more often than "
+            "retention deletes."
+        )
+    if copied.may_lack_deletions:
+        say(
+            f"The last backup of {', '.join(copied.may_lack_deletions)} is longer ago than delete.retention.ms, so a "
+            "restore may bring back keys that were deleted. A backup into a new directory has none of them."
+        )
+    if copied.skipped:
+        fail("\n  ".join(("these could not be copied now, but all others were:", *copied.skipped)))
+
+
+def restore(
+    directory: Directory,
+    topics: Topics = None,
+    keep_records: Annotated[
+        bool, typer.Option("--keep-records", help="Give the topics no retention, so that old records stay.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Bring the content of a backup into a cluster.
+
+    A topic must not exist there, or only have records of this backup. If a restore was interrupted, run it again.
+    """
+    import asyncio
+
+    from ...client.operations.archive.restore import restore as bring_back
+
+    with client_errors():
+        settings = _settings(bootstrap_servers)
+        restored = asyncio.run(bring_back(directory, topics or (), print, keep_records=keep_records, **settings))
+    say(
+        f"Restored {restored.records} records in {restored.topics} topics, {restored.groups} groups, {restored.acls} "
+        f"ACLs, {restored.quotas} quotas and {restored.passwords} passwords."
+    )
+    if restored.users:
+        say(
+            f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
+        )
+    if restored.settings_left_out:
+        pairs = [f"{name}={value}" for name, value in sorted(restored.settings_left_out.items())]
+        where = [] if bootstrap_servers is None else ["--bootstrap-servers", bootstrap_servers]
+        say(
+            "This cluster has topics, or ACLs that may hide some, so its cluster-wide settings were not changed. To "
+            f"give all topics those of the backup, run: klamm configs alter {shlex.join(pairs + where)}"
+        )
+    if restored.expired:
+        say(
+            f"Retention has deleted records of {', '.join(restored.expired)}, or soon will. To get all of them back, "
+            "delete the topic, and restore it with --keep-records."
+        )
+    if restored.may_lack_deletions:
+        say(
+            f"In {', '.join(restored.may_lack_deletions)}, keys may be back that were deleted: two backups were "
+            "further apart than delete.retention.ms."
+        )
+    if restored.has_old_offsets:
+        say("The last backup could not read the offsets of groups. They are those of an earlier one, if there was one.")
+    if restored.lack_files:
+        say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
+    if restored.incomplete:
+        say(
+            f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "
+            "missing. Groups that had read further begin after the last record."
+        )
+    if restored.acls_left_out:
+        fail(
+            f"{restored.acls_left_out} ACLs were left out, because this cluster does not check any. To get them back, "
+            "set authorizer.class.name for all nodes, and run this command again"
+        )
+    if restored.incomplete or restored.lack_files or restored.has_old_offsets:
+        fail("The backup is not complete. If its cluster is still there, back it up again")
+
+
+def _settings(bootstrap_servers: str | None) -> dict[str, Any]:
+    servers = reachable_servers(bootstrap_servers)
+    return {} if servers is None else {"bootstrap_servers": servers}

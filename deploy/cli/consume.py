@@ -1,0 +1,283 @@
+"""Implements `klamm consume`, which prints records in a format that the user can choose."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+
+from ...client.structs import ConsumerRecord
+from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
+from ...proto.identifiers import TopicPartition
+from ..terminal.output import did_you_mean, reachable_servers
+
+if TYPE_CHECKING:
+    from ...client.consumer import Consumer
+
+Part = Callable[[ConsumerRecord], bytes]
+
+_POLL_MS: Final = 500
+_POLL_RECORDS_MAX: Final = 5000
+_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "\\": "\\"}
+
+
+@dataclass(frozen=True)
+class Start:
+    """Where to start: an offset (negative: counted from the end), a time, or "earliest" or "latest"."""
+
+    offset: int | None = None
+    timestamp_ms: int | None = None
+    name: str = "latest"
+
+
+def parse_start(offset: str | None, timestamp: str | None) -> Start:
+    """Reads the options that say where to start. :raises typer.BadParameter: they are not valid"""
+    if timestamp is not None:
+        return Start(timestamp_ms=parse_time(timestamp))
+    if offset in (None, "latest", "end"):
+        return Start()
+    if offset in ("earliest", "beginning"):
+        return Start(name="earliest")
+    try:
+        return Start(offset=int(str(offset)))
+    except ValueError:
+        raise typer.BadParameter(f"{offset!r} must be earliest, latest or a number", param_hint="--offset") from None
+
+
+def parse_time(text: str, option: str = "--timestamp") -> int:
+    """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
+    if text.isascii() and text.isdigit():
+        return int(text)
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise typer.BadParameter(
+            f"{text!r} must be a time such as 2026-01-31T12:00:00, or milliseconds since 1970", param_hint=option
+        ) from None
+    return int(moment.timestamp() * 1000)
+
+
+def parse_format(text: str | None) -> list[Part]:
+    """Turns a format into functions that each return a part of the line. :raises typer.BadParameter: unknown field"""
+    text = "%s\\n" if text is None else text
+    parts: list[Part] = []
+    literal = ""
+    position = 0
+    while position < len(text):
+        letter = text[position]
+        following = text[position + 1] if position + 1 < len(text) else ""
+        position += 2
+        if letter == "\\" and following in _ESCAPES:
+            literal += _ESCAPES[following]
+        elif letter == "%" and following == "%":
+            literal += "%"
+        elif letter == "%":
+            field = _FIELDS.get(following)
+            if field is None:
+                raise typer.BadParameter(
+                    f"unknown field %{following}; see --help for all fields", param_hint="--format"
+                )
+            parts += [_constant(literal), field] if literal else [field]
+            literal = ""
+        else:
+            literal += letter
+            position -= 1
+    return [*parts, _constant(literal)] if literal else parts
+
+
+def _constant(text: str) -> Part:
+    encoded = text.encode()
+    return lambda record: encoded
+
+
+def _time(record: ConsumerRecord) -> bytes:
+    return datetime.fromtimestamp(record.timestamp / 1000, UTC).isoformat(timespec="milliseconds").encode()
+
+
+def _headers(record: ConsumerRecord) -> bytes:
+    return b",".join(name.encode() + b"=" + (value or b"") for name, value in record.headers)
+
+
+_FIELDS: Final[dict[str, Part]] = {
+    "t": lambda record: record.topic.encode(),
+    "p": lambda record: b"%d" % record.partition,
+    "o": lambda record: b"%d" % record.offset,
+    "k": lambda record: record.key or b"",
+    "s": lambda record: record.value or b"",
+    "v": lambda record: record.value or b"",
+    "T": lambda record: b"%d" % record.timestamp,
+    "D": _time,
+    "h": _headers,
+    "K": lambda record: b"%d" % record.serialized_key_size,
+    "S": lambda record: b"%d" % record.serialized_value_size,
+    "e": lambda record: b"%d" % (-1 if record.leader_epoch is None else record.leader_epoch),
+}
+
+
+def as_json(record: ConsumerRecord) -> bytes:
+    """Returns a record as a line of JSON. Bytes that are not UTF-8 go into `key_base64` and `value_base64`."""
+    document: dict[str, Any] = {
+        "topic": record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "leader_epoch": record.leader_epoch,
+        "timestamp": record.timestamp,
+        "timestamp_type": "LogAppendTime" if record.timestamp_type else "CreateTime",
+        "headers": [
+            [name, None if value is None else value.decode(errors="replace")] for name, value in record.headers
+        ],
+    }
+    for name, content in (("key", record.key), ("value", record.value)):
+        try:
+            document[name] = None if content is None else content.decode()
+        except UnicodeDecodeError:
+            document[f"{name}_base64"] = base64.b64encode(content).decode()
+    return json.dumps(document, ensure_ascii=False).encode() + b"\n"
+
+
+def consume(
+    bootstrap_servers: str | None,
+    topic: str,
+    partitions: list[int] | None,
+    start: Start,
+    max_messages: int | None,
+    exit_at_end: bool,
+    layout: list[Part] | None,
+    group: str | None = None,
+    isolation_level: str = "read_uncommitted",
+) -> None:
+    """Prints records until Ctrl-C, which is not a failure. With `layout` None it prints JSON.
+
+    In a group, `start` applies only to partitions without a committed offset. Only printed records are committed.
+    """
+    from ...client.consumer import Consumer
+
+    if max_messages == 0:
+        return
+    with Consumer(
+        bootstrap_servers=reachable_servers(bootstrap_servers),
+        client_id="klamm-consume",
+        group_id=group,
+        auto_offset_reset="earliest" if start.name == "earliest" else "latest",
+        default_api_timeout_ms=15_000,
+        isolation_level=isolation_level,
+    ) as consumer:
+        if group is None:
+            assigned = _assign(consumer, topic, partitions, start)
+        else:
+            assigned = _known(consumer, topic, None)
+            consumer.subscribe([topic])
+        ends = consumer.end_offsets(assigned) if exit_at_end else None
+        if start == Start() and group is None and ends is None and sys.stdout.isatty():
+            print("Waiting for new records. To see older ones, use --from-beginning.", file=sys.stderr)
+        try:
+            _print_all(consumer, max_messages, ends, layout)
+        except KeyboardInterrupt:
+            pass
+        finally:
+            sys.stdout.buffer.flush()
+
+
+def _known(consumer: Consumer, topic: str, wanted: list[int] | None) -> list[TopicPartition]:
+    """Returns the wanted partitions, or all. :raises KafkaError: the topic or a partition does not exist"""
+    known = consumer.partitions_for_topic(topic)
+    if known is None:
+        hint = did_you_mean(topic, consumer.topics())
+        raise UnknownTopicOrPartitionError(f"topic {topic!r} does not exist{hint}")
+    missing = sorted(set(wanted or ()) - known)
+    if missing:
+        raise KafkaError(f"topic {topic!r} has no partition {missing[0]}; its partitions are 0 to {max(known)}")
+    return [TopicPartition(topic, partition) for partition in sorted(set(wanted) if wanted else known)]
+
+
+def _assign(consumer: Consumer, topic: str, wanted: list[int] | None, start: Start) -> list[TopicPartition]:
+    assigned = _known(consumer, topic, wanted)
+    consumer.assign(assigned)
+    if start.timestamp_ms is not None:
+        found = consumer.offsets_for_times(dict.fromkeys(assigned, start.timestamp_ms))
+        for partition in assigned:
+            at = found.get(partition)
+            if at is None:
+                consumer.seek_to_end(partition)
+            else:
+                consumer.seek(partition, at.offset)
+    elif start.offset is not None and start.offset < 0:
+        first, last = consumer.beginning_offsets(assigned), consumer.end_offsets(assigned)
+        for partition in assigned:
+            consumer.seek(partition, max(first[partition], last[partition] + start.offset))
+    elif start.offset is not None:
+        for partition in assigned:
+            consumer.seek(partition, start.offset)
+    return assigned
+
+
+def _print_all(
+    consumer: Consumer, max_messages: int | None, ends: dict[TopicPartition, int] | None, layout: list[Part] | None
+) -> None:
+    remaining = max_messages
+    while not _is_at_end(consumer, ends):
+        polled = consumer.poll(
+            timeout_ms=_POLL_MS if ends is None else 50,
+            max_records=_POLL_RECORDS_MAX if remaining is None else min(remaining, _POLL_RECORDS_MAX),
+        )
+        printed = _print_polled(consumer, polled, ends, layout)
+        if remaining is not None:
+            remaining -= printed
+        if remaining == 0:
+            return
+
+
+def _print_polled(
+    consumer: Consumer,
+    polled: dict[TopicPartition, list[ConsumerRecord]],
+    ends: dict[TopicPartition, int] | None,
+    layout: list[Part] | None,
+) -> int:
+    """Prints records and returns how many. The position goes back to the first record that was not printed."""
+    output = sys.stdout.buffer
+    printed = 0
+    unprinted = {partition: records[0].offset for partition, records in polled.items()}
+    try:
+        for partition, records in polled.items():
+            end = None if ends is None else ends.get(partition)
+            for record in records:
+                if end is not None and record.offset >= end:
+                    break  # written after the command started
+                if layout is None:
+                    output.write(as_json(record))
+                else:
+                    for part in layout:
+                        output.write(part(record))
+                printed += 1
+                unprinted[partition] = record.offset + 1
+            else:
+                del unprinted[partition]
+        if polled:
+            output.flush()
+    finally:
+        for partition, offset in unprinted.items():
+            if partition in consumer.assignment():
+                consumer.seek(partition, offset)
+    return printed
+
+
+def _is_at_end(consumer: Consumer, ends: dict[TopicPartition, int] | None) -> bool:
+    if ends is None:
+        return False
+    if consumer.group_metadata().group_id is None:
+        return all(consumer.position(partition) >= end for partition, end in ends.items())
+    assigned = consumer.assignment()
+    if assigned:
+        return all(consumer.position(partition) >= ends.get(partition, 0) for partition in assigned)
+    # Not a member yet, or a member without partitions: then wait until the others have committed the end offsets.
+    for partition, end in ends.items():
+        committed = consumer.committed(partition)
+        if end and not (isinstance(committed, int) and committed >= end):
+            return False
+    return True

@@ -1,0 +1,1 @@
+"""Tables and messages on a terminal, for the `klamm` command and the demo."""

@@ -1,0 +1,232 @@
+"""Shared by all commands: common options, output as tables or JSON, and errors without a stack trace."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import shutil
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from difflib import get_close_matches
+from textwrap import wrap
+from typing import TYPE_CHECKING, Annotated, Any, TextIO
+
+import typer
+
+from ...proto.errors import (
+    ErrorCode,
+    GroupIdNotFoundError,
+    KafkaConfigurationError,
+    KafkaError,
+    NodeNotReadyError,
+    UnknownTopicOrPartitionError,
+)
+
+if TYPE_CHECKING:
+    from ...client.admin import Admin
+
+
+def _or_default(context: typer.Context, servers: str | None) -> str | None:
+    """Returns the given servers, or those of context.obj, a function that the caller of the app can set."""
+    if servers is None and callable(context.obj):
+        servers = context.obj()
+    return servers
+
+
+def _servers_option(help_text: str, callback: Callable[..., str | None] | None = None) -> Any:
+    """Returns the option of all commands that connect to a cluster. Kafka's tools know it without the last letter."""
+    return typer.Option(
+        "--bootstrap-servers",
+        "--bootstrap-server",
+        envvar="KLAMM_BOOTSTRAP_SERVERS",
+        metavar="HOST:PORT,...",
+        callback=callback,
+        help=help_text,
+    )
+
+
+BootstrapServers = Annotated[
+    str | None,
+    _servers_option(
+        "The gRPC addresses of some brokers. Default: the cluster in .klamm if there is one, otherwise ports 9192 to "
+        "9194 of this machine.",
+        _or_default,
+    ),
+]
+Servers = Annotated[
+    str | None, _servers_option("The gRPC addresses of some brokers. Default: the cluster in this folder.")
+]
+"""The same option for commands that can also work without a connection."""
+Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
+
+_REQUEST_TIMEOUT_MS = 10_000
+_WHICH_PORT = "Name the gRPC port of a broker, which is 9192 unless it was changed, or its port for Kafka clients."
+_COMMAND = re.compile(r"`[^`]*`|(?<=: )klamm [a-z].*$", re.MULTILINE)
+_OUT_OF_RANGE = "Value out of range: "  # what protobuf says
+_KEPT_SPACE = "\N{NO-BREAK SPACE}"
+
+
+@contextmanager
+def client_errors() -> Iterator[None]:
+    """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage."""
+    logging.getLogger("klamm").addHandler(logging.NullHandler())  # the command prints the error itself
+    logging.getLogger("klamm").propagate = False
+    try:
+        yield
+    except KafkaConfigurationError as error:
+        fail(str(error), code=2)
+    except KafkaError as error:
+        is_late = error.error_code is ErrorCode.REQUEST_TIMED_OUT
+        fail(f"{error}. To see whether the cluster is well, run: klamm status" if is_late else str(error))
+    except UnicodeError:  # its message would show a part of the text, which may be a password
+        fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
+    except ValueError as error:
+        number = str(error).removeprefix(_OUT_OF_RANGE)
+        if number == str(error):
+            raise
+        fail(f"the number {number} is too large", code=2)
+    except BrokenPipeError:
+        # The reader of our output has gone (`klamm consume | head`), so nothing may be written at exit either.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        raise typer.Exit(0) from None
+    except OSError as error:
+        fail(describe_os_error(error))
+
+
+def describe_os_error(error: OSError) -> str:
+    """Returns "FILE: No such file or directory" instead of "[Errno 2] ..."."""
+    return f"{error.filename}: {error.strerror}" if error.filename else str(error)
+
+
+def fail(message: str, *, code: int = 1) -> None:
+    """Prints the message on standard error and ends the command. :raises typer.Exit: always"""
+    say(f"klamm: {message}", sys.stderr)
+    raise typer.Exit(code)
+
+
+def say(text: str, stream: TextIO | None = None) -> None:
+    """Prints sentences, by default on standard output. On a terminal, lines break between words, but not inside a
+    command that a user may want to copy. A command is at the end, or in backticks.
+    """
+    stream = stream or sys.stdout
+    if stream.isatty():
+        width = shutil.get_terminal_size().columns
+        lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).splitlines()
+        text = "\n".join(line if len(line) <= width else _broken(line, width) for line in lines)
+        text = text.replace(_KEPT_SPACE, " ")
+    print(text, file=stream)
+
+
+def _broken(line: str, width: int) -> str:
+    return "\n".join(wrap(line, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
+
+
+@contextmanager
+def connected_admin(bootstrap_servers: str | None) -> Iterator[Admin]:
+    """An admin client. :raises NodeNotReadyError: no broker answers; at once, not after a timeout"""
+    admin, _ = _connect(bootstrap_servers)
+    with admin:
+        yield admin
+
+
+def reachable_servers(bootstrap_servers: str | None) -> str | None:
+    """Returns the same servers, or their gRPC addresses if the user has given those for Kafka clients.
+
+    :raises NodeNotReadyError: no broker answers; at once, not after a timeout
+    """
+    admin, servers = _connect(bootstrap_servers)
+    admin.close()
+    return servers
+
+
+def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
+    from ...client.admin import Admin
+
+    def connect(servers: str | None) -> Admin:
+        admin = Admin(bootstrap_servers=servers, client_id="klamm-cli", request_timeout_ms=_REQUEST_TIMEOUT_MS)
+        try:
+            admin.check_connection()
+        except BaseException:
+            admin.close()
+            raise
+        return admin
+
+    try:
+        return connect(bootstrap_servers), bootstrap_servers
+    except NodeNotReadyError as error:
+        if bootstrap_servers is None:
+            raise
+        from .kafka_port import grpc_servers
+
+        found = grpc_servers(bootstrap_servers)
+        if found is None:
+            raise NodeNotReadyError(f"{str(error).rstrip('.!')}. {_WHICH_PORT}") from None
+    say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {found}", sys.stderr)
+    return connect(found), found
+
+
+def did_you_mean(word: str, known: Iterable[str]) -> str:
+    """Returns a hint for an error message about an unknown name, or an empty text if no known name is similar."""
+    near = get_close_matches(word, known, n=1)
+    return f" (did you mean {near[0]!r}?)" if near else ""
+
+
+@contextmanager
+def suggesting(names: Iterable[str], known: Callable[[], Iterable[str]]) -> Iterator[None]:
+    """Names the topic or group that does not exist, and a similar one that does. `known` returns all names."""
+    try:
+        yield
+    except (UnknownTopicOrPartitionError, GroupIdNotFoundError) as error:
+        existing = set(known())
+        for name in names:
+            if name not in existing:
+                what = "group" if isinstance(error, GroupIdNotFoundError) else "topic"
+                raise type(error)(f"{what} {name!r} does not exist{did_you_mean(name, existing)}") from None
+        raise
+
+
+def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
+    """Reads "KEY=VALUE" texts. :raises typer.BadParameter: one has another form"""
+    found = []
+    for pair in pairs:
+        key, separator, value = pair.partition("=")
+        if not separator or not key:
+            raise typer.BadParameter(f"{pair!r} must have the form KEY=VALUE", param_hint=option)
+        found.append((key, value))
+    return found
+
+
+def print_json(content: Any) -> None:
+    """Prints one JSON document on standard output."""
+    print(json.dumps(content, indent=2, default=str))
+
+
+def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, title: str | None = None) -> None:
+    """Prints a table that fits the width of the terminal, with a dash for None. See `table.py`."""
+    from rich.console import Console
+    from rich.text import Text
+
+    from .table import lay_out_table
+
+    console = Console(highlight=False)
+    table = lay_out_table(columns, rows, terminal_width())
+    for line in (title, *table.header) if title is not None else table.header:
+        console.print(Text(line, "bold"), soft_wrap=True)
+    console.print(Text(table.rule, "dim"), soft_wrap=True)
+    print(*table.body, sep="\n", end="\n\n")
+
+
+def terminal_width() -> int | None:
+    """Returns the width of the terminal, or None if standard output is not one."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def without_empty_columns(
+    columns: Sequence[str], rows: Sequence[Sequence[object]], optional: Collection[str]
+) -> tuple[list[str], list[list[object]]]:
+    """Removes those of the optional columns that have no value in any row."""
+    kept = [at for at, name in enumerate(columns) if name not in optional or any(row[at] is not None for row in rows)]
+    return [columns[at] for at in kept], [[row[at] for at in kept] for row in rows]

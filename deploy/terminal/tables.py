@@ -1,0 +1,76 @@
+"""Prints the state of a cluster as tables, which fit 80 columns unless names or addresses are long."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from ..machine.cluster_status import ClusterStatus, NodeStatus, TopicStatus
+from ..machine.layout import CONTROLLER
+from .output import print_table, without_empty_columns
+
+HEALTHY_TOPICS_SHOWN: Final = 20
+
+
+def print_nodes(status: ClusterStatus) -> None:
+    """Prints the table of `klamm up`: the nodes and their addresses."""
+    rows = [(n.node, n.pid, n.kafka_address, n.address, n.state) for n in status.nodes]
+    print_table(("node", "pid", "Kafka", "gRPC", "state"), rows, title="nodes")
+
+
+def print_status(status: ClusterStatus) -> None:
+    """Prints the tables of `klamm status`."""
+    controllers = [n for n in status.nodes if n.role == CONTROLLER]
+    brokers = [n for n in status.nodes if n.role != CONTROLLER]
+    title = f"controllers (term {'-' if status.controller_epoch is None else status.controller_epoch})"
+    if controllers:
+        _print(("node", "pid", "address", "state", "lag"), [_controller_row(n) for n in controllers], title)
+    _print(("node", "pid", "Kafka", "gRPC", "state"), [_broker_row(n) for n in brokers], "brokers")
+    if status.topics is None:
+        print("topics: unknown, because no broker responds")
+    else:
+        _print_topics(status.topics)
+
+
+def shown_path(path: str | Path) -> str:
+    """Returns the path relative to the current folder if it is inside it."""
+    try:
+        return str(Path(path).relative_to(Path.cwd()))
+    except ValueError:
+        return str(path)
+
+
+def _print(columns: Sequence[str], rows: Sequence[Sequence[object]], title: str) -> None:
+    """Prints a table without the pids if there are none, as for nodes on other machines."""
+    print_table(*without_empty_columns(columns, rows, optional=("pid",)), title=title)
+
+
+def _controller_row(node: NodeStatus) -> tuple[object, ...]:
+    return node.node, node.pid, node.address, node.state, node.lag
+
+
+def _broker_row(node: NodeStatus) -> tuple[object, ...]:
+    return node.node, node.pid, node.kafka_address, node.address, node.state
+
+
+def _print_topics(topics: Sequence[TopicStatus]) -> None:
+    """Prints all topics with problems, and the others if there are few."""
+    healthy = [topic for topic in topics if not topic.under_replicated and not topic.offline]
+    shown = topics if len(healthy) <= HEALTHY_TOPICS_SHOWN else [topic for topic in topics if topic not in healthy]
+    if shown:
+        columns = ("topic", "partitions", "under-replicated", "offline")
+        print_table(columns, [_topic_row(topic) for topic in shown], title="topics")
+    if len(shown) < len(topics):
+        print(f"{len(healthy)} topics have a leader and all replicas for each partition.")
+    if not topics:
+        print("topics: none yet")
+
+
+def _topic_row(topic: TopicStatus) -> tuple[object, ...]:
+    return topic.topic, topic.partitions, _numbers(topic.under_replicated), _numbers(topic.offline)
+
+
+def _numbers(partitions: Sequence[int]) -> str:
+    shown = ", ".join(str(partition) for partition in partitions[:10])
+    return f"{len(partitions)} ({shown}{', ...' if len(partitions) > 10 else ''})" if partitions else "0"

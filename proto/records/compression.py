@@ -1,0 +1,164 @@
+"""Decompresses the records of a batch, with a limit on the memory that they take.
+
+Brokers decompress bytes from any client, for example for compacted topics, and a megabyte can expand to gigabytes. The
+compressors are imported on first use, so that a broker that never needs them saves their memory.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from typing import Final
+
+from ..errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
+from .batch import HEADER_SIZE, RecordBatchHeader
+
+DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The limit for the records of one batch. Batches of real clients have a few megabytes."""
+
+_GZIP_MEMBERS_MAX: Final = 64
+"""The most members in a gzip stream. Clients write one. Each member costs a copy of the remaining bytes, so a megabyte
+of empty ones would take seconds."""
+_LZ4: Final = 3
+_LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
+_LZ4_INDEPENDENT_BLOCKS: Final = 0x20
+_LZ4_RESERVED: Final = 0x03
+_XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
+_XERIAL_HEADER_SIZE: Final = 16
+_BLOCK_SIZE: Final = struct.Struct(">i")
+_FIRST_GUESS_MIN: Final = 64 * 1024
+
+
+def records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = DECOMPRESSED_BYTES_MAX) -> bytes:
+    """The uncompressed records of a whole batch.
+
+    :raises InvalidRecordError: the uncompressed records are larger than `size_bytes_max`.
+    :raises CorruptRecordError: the records cannot be decompressed.
+    :raises UnsupportedCompressionTypeError: the codec is unknown.
+    """
+    data = batch[HEADER_SIZE : header.size_bytes]
+    if not header.compression or not header.record_count:
+        return data
+    return decompress(data, header.compression, size_bytes_max)
+
+
+def produced_records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = DECOMPRESSED_BYTES_MAX) -> bytes:
+    """Like `records_of`, for a batch that a producer has just sent. Refuses what some consumers cannot decompress.
+
+    :raises InvalidRecordError: the records cannot be decompressed, or are larger than `size_bytes_max`. Sending them
+        again would not help, so this is not the retriable CorruptRecordError.
+    """
+    if header.compression == _LZ4:
+        _check_lz4_frame(batch[HEADER_SIZE : HEADER_SIZE + 6])
+    try:
+        return records_of(batch, header, size_bytes_max)
+    except CorruptRecordError as error:
+        raise InvalidRecordError(str(error)) from error
+
+
+def _check_lz4_frame(descriptor: bytes) -> None:
+    """Refuses frames that the Java consumer cannot read (KIP-57), although the lz4 library can."""
+    if len(descriptor) < 6 or descriptor[:4] != _LZ4_MAGIC:
+        raise InvalidRecordError("the records are not an lz4 frame")
+    if not descriptor[4] & _LZ4_INDEPENDENT_BLOCKS:
+        raise InvalidRecordError(
+            "the lz4 frame of the records has linked blocks, which Java consumers cannot read (KIP-57); have your "
+            "library write independent blocks"
+        )
+    if descriptor[4] & _LZ4_RESERVED:
+        raise InvalidRecordError("the lz4 frame of the records needs a dictionary, which consumers do not have")
+
+
+def decompress(data: bytes, compression: int, size_bytes_max: int) -> bytes:
+    """Like `records_of`, for the bytes after the header."""
+    if compression == 1:
+        return _gunzip(data, size_bytes_max)
+    if compression == 2:
+        return _unsnappy(data, size_bytes_max)
+    if compression == 3:
+        return _unlz4(data, size_bytes_max)
+    if compression == 4:
+        return _unzstd(data, size_bytes_max)
+    raise UnsupportedCompressionTypeError(f"compression {compression} is unknown")
+
+
+def _too_much(size_bytes_max: int) -> InvalidRecordError:
+    return InvalidRecordError(f"the records of the batch come to more than {size_bytes_max} bytes uncompressed")
+
+
+def _gunzip(data: bytes, size_bytes_max: int) -> bytes:
+    parts: list[bytes] = []
+    left = size_bytes_max
+    while data:  # one for each member of the stream
+        if len(parts) >= _GZIP_MEMBERS_MAX:
+            raise CorruptRecordError(f"the records are more than {_GZIP_MEMBERS_MAX} gzip members")
+        member = zlib.decompressobj(wbits=31)
+        try:
+            part = member.decompress(data, left + 1)
+        except zlib.error as error:
+            raise CorruptRecordError(f"the records are not gzip: {error}") from error
+        left -= len(part)
+        if left < 0:
+            raise _too_much(size_bytes_max)
+        if not member.eof:
+            raise CorruptRecordError("the gzip stream of the records ends early")
+        parts.append(part)
+        data = member.unused_data
+    return parts[0] if len(parts) == 1 else b"".join(parts)
+
+
+def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
+    from cramjam import DecompressionError, snappy
+
+    blocks = [data]
+    if data.startswith(_XERIAL_MAGIC):  # the Java client's framing
+        blocks, position = [], _XERIAL_HEADER_SIZE
+        while position < len(data):
+            if len(data) - position < _BLOCK_SIZE.size:
+                raise CorruptRecordError("the snappy blocks of the records end early")
+            (size,) = _BLOCK_SIZE.unpack_from(data, position)
+            position += _BLOCK_SIZE.size
+            if not 0 <= size <= len(data) - position:
+                raise CorruptRecordError(f"a snappy block of the records has the impossible length {size}")
+            blocks.append(data[position : position + size])
+            position += size
+    try:
+        if sum(snappy.decompress_raw_len(block) for block in blocks) > size_bytes_max:
+            raise _too_much(size_bytes_max)
+        return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
+    except (DecompressionError, ValueError) as error:
+        raise CorruptRecordError(f"the records are not snappy: {error}") from error
+
+
+def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
+    from lz4.frame import LZ4FrameDecompressor
+
+    frame = LZ4FrameDecompressor()
+    try:
+        records = bytes(frame.decompress(data, max_length=size_bytes_max + 1))
+    except (RuntimeError, ValueError) as error:
+        raise CorruptRecordError(f"the records are not lz4: {error}") from error
+    if len(records) > size_bytes_max:
+        raise _too_much(size_bytes_max)
+    if not frame.eof:
+        raise CorruptRecordError("the lz4 frame of the records ends early")
+    return records
+
+
+def _unzstd(data: bytes, size_bytes_max: int) -> bytes:
+    from cramjam import DecompressionError, zstd
+
+    # The library has no limit of its own, but reports if the buffer is too small.
+    size = min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max)
+    while True:
+        buffer = bytearray(size)
+        try:
+            written = zstd.decompress_into(data, buffer)
+        except (DecompressionError, ValueError) as error:
+            if "whole buffer" not in str(error):
+                raise CorruptRecordError(f"the records are not zstd: {error}") from error
+        else:
+            return bytes(memoryview(buffer)[:written])
+        if size >= size_bytes_max:
+            raise _too_much(size_bytes_max)
+        size = min(size * 4, size_bytes_max)

@@ -1,0 +1,129 @@
+"""Finds the position of each record in a batch, which the compiled codec does not report. Pure.
+
+Compaction copies the remaining records without decoding them, and reads only their keys. The layout of a record
+(varints are zigzag-encoded, as in Protobuf):
+
+    length varint | attributes 1, timestamp delta varlong, offset delta varint, key length varint, key,
+    value length varint, value, header count varint, headers
+
+The length counts everything after it. A key or value of length -1 is null.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ..errors import CorruptRecordError
+from ..kafka_types import Buffer, uvarint
+
+_VARINT_BYTES_MAX: Final = 10
+"""The longest encoding of a 64-bit number."""
+
+ScannedRecord = tuple[int, int, int, bytes | None, bool]
+"""Start and end in the records' bytes, offset delta, key, and whether it is a tombstone, which has no value. A plain
+tuple is fastest, and there are millions of them."""
+
+
+def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
+    """Finds the `count` records in `data`, the uncompressed records of one batch.
+
+    :raises CorruptRecordError: there are fewer or more, or one of them does not fit its length.
+    """
+    position, size = 0, len(data)
+    try:
+        for _ in range(count):
+            start = position
+            # Inlined, because most numbers have one byte, and a function call for each would take most of the time.
+            length = data[position]
+            if length < 0x80:
+                length, position = (length >> 1) ^ -(length & 1), position + 1
+            else:
+                length, position = read_varint(data, position)
+            end = position + length
+            position += 1
+            ends_by = position + _VARINT_BYTES_MAX
+            while data[position] & 0x80:  # the timestamp delta
+                position += 1
+                if position == ends_by:  # otherwise a long varint could block the event loop
+                    raise CorruptRecordError("a varint of more than ten bytes")
+            position += 1
+            delta = data[position]
+            if delta < 0x80:
+                delta, position = (delta >> 1) ^ -(delta & 1), position + 1
+            else:
+                delta, position = read_varint(data, position)
+            length = data[position]
+            if length < 0x80:
+                length, position = (length >> 1) ^ -(length & 1), position + 1
+            else:
+                length, position = read_varint(data, position)
+            key = None
+            if length >= 0:
+                key = data[position : position + length]
+                position += length
+            length = data[position]
+            if length < 0x80:
+                length, position = (length >> 1) ^ -(length & 1), position + 1
+            else:
+                length, position = read_varint(data, position)
+            # A count of headers follows the value.
+            if not (position if length < 0 else position + length) < end <= size:
+                raise CorruptRecordError(f"the record with offset delta {delta} does not fit its length")
+            yield start, end, delta, key, length < 0
+            position = end
+    except IndexError as error:
+        raise CorruptRecordError(f"the records end before there were {count}") from error
+    if position != size:
+        raise CorruptRecordError(f"{size - position} bytes follow the {count} records that the header says")
+
+
+def read_varint(data: Buffer, position: int) -> tuple[int, int]:
+    """Reads a zigzag varint at `position`. Returns it with the position after it.
+
+    :raises CorruptRecordError: it has more than 64 bits. :raises IndexError: the bytes end early.
+    """
+    byte = data[position]
+    position += 1
+    if byte < 0x80:
+        return (byte >> 1) ^ -(byte & 1), position
+    value, shift = byte & 0x7F, 7
+    while True:
+        byte = data[position]
+        position += 1
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return (value >> 1) ^ -(value & 1), position
+        shift += 7
+        if shift > 63:
+            raise CorruptRecordError("a varint of more than ten bytes")
+
+
+def write_varint(value: int) -> bytes:
+    """Encodes a number of up to 64 bits as a zigzag varint."""
+    return uvarint((value << 1) ^ (value >> 63))
+
+
+def with_base_timestamp_moved(data: bytes, start: int, end: int, by_ms: int) -> bytes:
+    """The record from `start` to `end`, encoded again for a batch whose base timestamp is `by_ms` later."""
+    _, body = read_varint(data, start)
+    timestamp_delta, after = read_varint(data, body + 1)
+    changed = data[body : body + 1] + write_varint(timestamp_delta - by_ms) + data[after:end]
+    return write_varint(len(changed)) + changed
+
+
+def with_offsets_in_order(data: bytes, count: int) -> bytes:
+    """The same records with the offset deltas 0, 1, 2 ... :raises CorruptRecordError: see `scan_records`."""
+    changed: list[bytes] = []
+    for number, (start, end, _, _, _) in enumerate(scan_records(data, count)):
+        _, body = read_varint(data, start)
+        _, offset = read_varint(data, body + 1)
+        _, after = read_varint(data, offset)
+        record = data[body:offset] + write_varint(number) + data[after:end]
+        changed += (write_varint(len(record)), record)
+    return b"".join(changed)
+
+
+def timestamp_delta_at(data: bytes, start: int) -> int:
+    """The timestamp delta of the record that begins at `start`."""
+    return read_varint(data, read_varint(data, start)[1] + 1)[0]

@@ -1,0 +1,1 @@
+"""How gRPC calls travel between clients and nodes: channels, TLS, and the identities of nodes."""

@@ -1,0 +1,102 @@
+"""What a backup keeps of passwords: for its owner only, and only as long as users have them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+from harness.fake_broker import FakeCluster
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
+from klamm.client.admin.security import ClientQuota, StoredCredential
+from klamm.client.operations.archive.archive import CREDENTIALS, Archive, ArchivedTopic, Manifest
+from klamm.client.operations.archive.backup import Copied, _copy
+from klamm.client.operations.archive.restore import Restored, _restore_rules
+from klamm.proto.errors import KafkaConfigurationError
+
+ANN = StoredCredential("ann", "SCRAM-SHA-256", 4096, b"salt", b"stored" * 5, b"server" * 5)
+
+
+def test_only_the_owner_can_read_what_is_stored_of_passwords(tmp_path: Path) -> None:
+    archive = Archive(tmp_path / "backup")
+    archive.create()
+    older = tmp_path / "backup" / f"{CREDENTIALS}.part"  # of a backup that was killed
+    older.touch(mode=0o666)
+    archive.write_credentials([ANN])
+    archive.write(Manifest("id", "now", users=["ann"]))
+    assert archive.read_credentials() == [ANN]
+    modes = {path.name: path.stat().st_mode & 0o777 for path in (tmp_path / "backup").iterdir()}
+    assert modes == {CREDENTIALS: 0o600, "cluster.json": 0o600}
+    assert "stored" not in repr(ANN)
+
+
+def test_credentials_are_removed_when_nobody_has_any(tmp_path: Path) -> None:
+    archive = Archive(tmp_path)
+    archive.write_credentials([ANN])
+    archive.write_credentials([])
+    assert archive.read_credentials() == []
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
+    async def main() -> Copied:
+        copied = Copied()
+        async with FakeCluster() as cluster:
+            servers = {"bootstrap_servers": cluster.bootstrap_servers}
+            async with AsyncAdmin(**servers) as admin, AsyncProducer(**servers) as producer:
+                await admin.create_topics([NewTopic("orders", 2)])
+                await producer.send_and_wait("orders", b"record", partition=1)
+                cluster.topics["orders"][1][0].leader = None
+                (topic,) = await admin.describe_topics(["orders"])
+            async with AsyncAdmin(**servers) as admin, AsyncConsumer(**servers) as consumer:
+                known = ArchivedTopic("orders", str(topic.topic_id), 2, 1, {}, "orders")
+                await _copy(Archive(tmp_path), known, admin, consumer, topic, copied)
+        return copied
+
+    tmp_path.chmod(0o755)  # it was there before
+    copied = asyncio.run(main())
+    assert (copied.records, copied.skipped) == (1, ["orders-0: it has no leader"])
+    (records,) = tmp_path.rglob("*.log")
+    assert records.stat().st_mode & 0o777 == 0o600, "only the owner may read them"
+    assert (tmp_path / "topics").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("part", [{"acls": [{"resource_type": "Topic"}]}, {"quotas": [{"entity": 5}]}])
+def test_mistakes_in_rules_are_noticed_before_anything_is_restored(tmp_path: Path, part: dict[str, Any]) -> None:
+    Archive(tmp_path).write(Manifest("cluster", "today", **part))
+    with pytest.raises(KafkaConfigurationError, match="is no backup"):
+        Archive(tmp_path).read()
+
+
+@pytest.mark.parametrize("content", ["{", "[5]", '[{"user": "ann"}]', "5"])
+def test_a_damaged_file_is_not_shown(tmp_path: Path, content: str) -> None:
+    (tmp_path / CREDENTIALS).write_text(content)
+    with pytest.raises(KafkaConfigurationError, match="has no credentials") as refused:
+        Archive(tmp_path).read_credentials()
+    assert "ann" not in str(refused.value)
+
+
+def test_a_backup_from_before_there_were_quotas_is_read(tmp_path: Path) -> None:
+    (tmp_path / "cluster.json").write_text(
+        '{"version": 1, "cluster_id": "id", "time": "then", "topics": [], "groups": {}, "users": ["ann"]}'
+    )
+    manifest = Archive(tmp_path).read()
+    assert manifest is not None
+    assert (manifest.users, manifest.quotas) == (["ann"], [])
+
+
+def test_a_quota_that_never_applied_does_not_hold_up_a_restore() -> None:
+    given: list[ClientQuota] = []
+
+    class Admin:
+        async def alter_client_quotas(self, quotas: Iterable[ClientQuota]) -> None:
+            given.extend(quotas)
+
+    entities: list[dict[str, str | None]] = [{"ip": "localhost"}, {"ip": "10.0.0.1"}, {"ip": None}, {"user": "ann"}]
+    quotas = [{"entity": entity, "limits": {}} for entity in entities]
+    restored = Restored()
+    asyncio.run(_restore_rules(cast(Any, Admin()), Manifest("id", "now", quotas=quotas), restored))
+    assert [each.entity for each in given] == entities[1:]
+    assert restored.quotas == 3
