@@ -13,7 +13,7 @@ from typing import Final
 
 from ..cluster.process.monitoring.config import HTTP_LISTENER, MONITORING_KEYS, MonitoringConfig
 from ..cluster.security.authorization import Authorization
-from ..cluster.settings.config_errors import Complaints
+from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.kafka_properties import from_kafka
 from ..cluster.settings.node_config import (
     REQUIRED,
@@ -315,7 +315,7 @@ class BrokerConfig:
     def of_worker(self, worker_id: BrokerId) -> BrokerConfig:
         """The settings of one of its workers, which has an id, a folder and ports of its own."""
         number = self.worker_ids.index(worker_id) + 1
-        values = BROKER_DEFINITION.resolve(self.properties, Complaints())
+        values = BROKER_DEFINITION.resolve(self.properties, ConfigErrors())
         properties = {name: value for name, value in self.properties.items() if name != NUM_WORKERS.name}
         properties[NODE_ID.name] = str(worker_id)
         properties[LOG_DIRS.name] = str(worker_folder(self.log_dir, number))
@@ -346,12 +346,12 @@ class BrokerConfig:
         return cls.from_properties(parse_properties(text))
 
     @classmethod
-    def from_properties(cls, properties: Mapping[str, str], complaints: Complaints | None = None) -> BrokerConfig:
+    def from_properties(cls, properties: Mapping[str, str], complaints: ConfigErrors | None = None) -> BrokerConfig:
         """Reads the settings in a file. `complaints` has those about other parts of it.
 
         :raises KafkaConfigurationError: settings are invalid; names all of them
         """
-        told = complaints or Complaints()
+        told = complaints or ConfigErrors()
         roles = frozenset({"broker"})
         translation = from_kafka(without_process_roles(properties, "klamm.broker"), roles, told)
         properties = translation.properties
@@ -418,7 +418,7 @@ def _connections(values: ConfigValues, properties: Mapping[str, str]) -> tuple[N
     return network, read_listeners(values[LISTENERS], advertised, values[BOOTSTRAP], values, properties)
 
 
-def _topic_defaults(properties: Mapping[str, str], complaints: Complaints) -> Mapping[str, str]:
+def _topic_defaults(properties: Mapping[str, str], complaints: ConfigErrors) -> Mapping[str, str]:
     defaults = {name: value for name, value in properties.items() if name in STATIC_TOPIC_DEFAULTS}
     for name, value in defaults.items():
         with complaints.about(name):

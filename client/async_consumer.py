@@ -109,18 +109,18 @@ class AsyncConsumer(ConsumerBase):
 
     async def _drive(self, steps: Steps) -> None:
         """Like `Consumer._drive`; what a user's function gives is awaited where it can be."""
-        answer: Any = None
+        response: Any = None
         error: Exception | None = None
         while True:
             try:
-                step = steps.send(answer) if error is None else steps.throw(error)
+                step = steps.send(response) if error is None else steps.throw(error)
             except StopIteration:
                 return
-            answer = error = None
+            response = error = None
             try:
-                answer = await step.call() if isinstance(step, OnLoop) else step.function(*step.arguments)
-                if not isinstance(step, OnLoop) and inspect.isawaitable(answer):
-                    answer = await answer
+                response = await step.call() if isinstance(step, OnLoop) else step.function(*step.arguments)
+                if not isinstance(step, OnLoop) and inspect.isawaitable(response):
+                    response = await response
             except Exception as failure:  # noqa: BLE001  # whose step it is decides, and raises what it does not expect
                 error = failure
 

@@ -129,21 +129,21 @@ class Consumer(ConsumerBase):
 
     def _drive(self, steps: Steps) -> None:
         """Runs steps, either on the event loop while this thread waits, or in this thread."""
-        answer: Any = None
+        response: Any = None
         error: Exception | None = None
         while True:
             try:
-                step = steps.send(answer) if error is None else steps.throw(error)
+                step = steps.send(response) if error is None else steps.throw(error)
             except StopIteration:
                 return
-            answer = error = None
+            response = error = None
             try:
                 if isinstance(step, OnLoop):
-                    answer = self._thread.run(step.call())
+                    response = self._thread.run(step.call())
                 else:
-                    answer = step.function(*step.arguments)
-                    if asyncio.iscoroutine(answer):
-                        answer.close()
+                    response = step.function(*step.arguments)
+                    if asyncio.iscoroutine(response):
+                        response.close()
                         raise KafkaError(
                             f"{step.function!r} is a coroutine function; use an AsyncConsumer, or a plain function"
                         )

@@ -176,7 +176,7 @@ class ActiveController:
         if kind in VOTER_CHANGES:
             return await self._change_voters(command, timeout_ms)
         charge = FREE
-        if self._machine.state.answers.get(command.request_id) is None:  # a repeated command counts once
+        if self._machine.state.responses.get(command.request_id) is None:  # a repeated command counts once
             charge = self._mutations.charge(
                 command, self._machine.image, self._clock.monotonic_ms(), self._defaults.num_partitions or 1
             )
@@ -212,7 +212,7 @@ class ActiveController:
         self._under_way += 1
         begun = perf_counter()
         try:
-            answer = await self._raft.propose(entry, timeout_ms=timeout_ms)
+            result = await self._raft.propose(entry, timeout_ms=timeout_ms)
             self.commit_seconds.append(perf_counter() - begun)
         except NotRaftLeaderError:
             return self._refused(ErrorCode.NOT_CONTROLLER)
@@ -220,7 +220,7 @@ class ActiveController:
             return self._refused(ErrorCode.REQUEST_TIMED_OUT, "the command may or may not be carried out")
         finally:
             self._under_way -= 1
-        response = CommandResponse.FromString(answer)
+        response = CommandResponse.FromString(result)
         response.active_controller_id = self._id_on_wire()
         return response
 
@@ -290,12 +290,12 @@ class ActiveController:
             command.time_ms = self._clock.wall_ms()
             command.seed = secrets.randbits(64)
             try:
-                answer = await self._raft.propose(command.SerializeToString(), timeout_ms=BECOME_TIMEOUT_MS)
+                result = await self._raft.propose(command.SerializeToString(), timeout_ms=BECOME_TIMEOUT_MS)
             except NotRaftLeaderError:
                 return
             except OutcomeUnknownError:
                 continue  # the request id is the same, so it is carried out only once
-            response = CommandResponse.FromString(answer)
+            response = CommandResponse.FromString(result)
             if response.error_code != ErrorCode.NONE:
                 logger.error("become_controller_refused epoch=%d error=%s", term, response.error_message)
                 return

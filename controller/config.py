@@ -10,7 +10,7 @@ from typing import Final
 
 from ..cluster.process.monitoring.config import MONITORING_KEYS, MonitoringConfig
 from ..cluster.security.authorization import Authorization
-from ..cluster.settings.config_errors import Complaints
+from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.kafka_properties import CONTROLLER_LISTENER, from_kafka
 from ..cluster.settings.node_config import (
     REQUIRED,
@@ -237,12 +237,12 @@ class ControllerConfig:
         return cls.from_properties(parse_properties(text))
 
     @classmethod
-    def from_properties(cls, properties: Mapping[str, str], complaints: Complaints | None = None) -> ControllerConfig:
+    def from_properties(cls, properties: Mapping[str, str], complaints: ConfigErrors | None = None) -> ControllerConfig:
         """Reads the lines of a file. `complaints` has those about other parts of it.
 
         :raises KafkaConfigurationError: something in them is not valid; names all of it
         """
-        told = complaints or Complaints()
+        told = complaints or ConfigErrors()
         roles = frozenset({"controller"})
         translation = from_kafka(without_process_roles(properties, "klamm.controller"), roles, told)
         values = CONTROLLER_DEFINITION.resolve(translation.properties, told)

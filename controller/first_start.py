@@ -30,11 +30,11 @@ from ..proto.transport.channels import address_of, raft_channel
 from ..proto.transport.node_network import TCP, NodeNetwork
 from .raft.contract import JOIN_INSTEAD, WAY_OUT, DataFolderError
 
-ANSWER_SECONDS = 3.0
+RESPONSE_SECONDS = 3.0
 ROUNDS_MAX = 5
 PAUSE_SECONDS = 0.4
 
-Answers = Mapping[NodeId, DescribeQuorumResponse | None]
+Responses = Mapping[NodeId, DescribeQuorumResponse | None]
 """The answer of each other controller, or None."""
 
 
@@ -55,38 +55,40 @@ async def check_is_new(
         running = await ask(voters[node_id], network)
         if running is not None and running.cluster_id and running.controller_id != node_id:
             raise DataFolderError(f"controller {running.controller_id} runs at {voters[node_id]}. {JOIN_INSTEAD}")
-    answers = await _ask_all(node_id, {other: voters[other] for other in others}, network)
-    reason = why_not_new(node_id, answers, quorum_id)
+    responses = await _ask_all(node_id, {other: voters[other] for other in others}, network)
+    reason = why_not_new(node_id, responses, quorum_id)
     if reason is not None:
         raise DataFolderError(reason)
-    return not others or any(answer is not None for answer in answers.values())
+    return not others or any(response is not None for response in responses.values())
 
 
-async def _ask_all(node_id: NodeId, others: Mapping[NodeId, Address], network: NodeNetwork) -> Answers:
+async def _ask_all(node_id: NodeId, others: Mapping[NodeId, Address], network: NodeNetwork) -> Responses:
     """Asks all others, and then again those who have told nothing, as long as one of them is known to take part."""
-    answers: dict[NodeId, DescribeQuorumResponse | None] = dict.fromkeys(others)
+    responses: dict[NodeId, DescribeQuorumResponse | None] = dict.fromkeys(others)
     for number in range(ROUNDS_MAX):
         if number:
             await asyncio.sleep(PAUSE_SECONDS)
-        known = _known(node_id, answers)
+        known = _known(node_id, responses)
         asked = [other for other in others if not known.get(other)]
-        answers.update(zip(asked, await asyncio.gather(*(ask(others[other], network) for other in asked)), strict=True))
-        known = _known(node_id, answers)
+        responses.update(
+            zip(asked, await asyncio.gather(*(ask(others[other], network) for other in asked)), strict=True)
+        )
+        known = _known(node_id, responses)
         if not _silent(known) or any(node_id in participants for participants in known.values()):
             break
-    return answers
+    return responses
 
 
-def why_not_new(node_id: NodeId, answers: Answers, quorum_id: str) -> str | None:
+def why_not_new(node_id: NodeId, responses: Responses, quorum_id: str) -> str | None:
     """Returns why this controller must not start as new, and what to do; None if it may."""
-    known = _known(node_id, answers)
-    for other, answer in answers.items():
-        if answer is not None and known[other] and answer.quorum_id not in ("", quorum_id):
+    known = _known(node_id, responses)
+    for other, response in responses.items():
+        if response is not None and known[other] and response.quorum_id not in ("", quorum_id):
             return (
-                f"controller {other} belongs to the quorum {answer.quorum_id!r}, not to {quorum_id!r}; correct "
+                f"controller {other} belongs to the quorum {response.quorum_id!r}, not to {quorum_id!r}; correct "
                 "controller.quorum.voters or controller.quorum.id"
             )
-        voters = [] if answer is None else sorted(node.controller_id for node in answer.nodes)
+        voters = [] if response is None else sorted(node.controller_id for node in response.nodes)
         if known.get(other) and voters and node_id not in voters:
             return (
                 f"the quorum is running, and controller {node_id} is not one of its voters {voters}, says controller "
@@ -108,9 +110,13 @@ def why_not_new(node_id: NodeId, answers: Answers, quorum_id: str) -> str | None
     return None
 
 
-def _known(node_id: NodeId, answers: Answers) -> dict[NodeId, set[NodeId]]:
+def _known(node_id: NodeId, responses: Responses) -> dict[NodeId, set[NodeId]]:
     """Returns who has taken part, according to each controller that has answered."""
-    return {other: _participants(answer, answers, node_id) for other, answer in answers.items() if answer is not None}
+    return {
+        other: _participants(response, responses, node_id)
+        for other, response in responses.items()
+        if response is not None
+    }
 
 
 def _silent(known: Mapping[NodeId, set[NodeId]]) -> list[NodeId]:
@@ -118,18 +124,18 @@ def _silent(known: Mapping[NodeId, set[NodeId]]) -> list[NodeId]:
     return sorted(set().union(*known.values()) - {other for other, participants in known.items() if participants})
 
 
-def _participants(answer: DescribeQuorumResponse, answers: Answers, node_id: NodeId) -> set[NodeId]:
+def _participants(response: DescribeQuorumResponse, responses: Responses, node_id: NodeId) -> set[NodeId]:
     """Returns who has taken part, according to one answer. An older version does not say, so it may be everybody."""
-    if answer.cluster_id and not answer.participants:
-        return {node_id, *answers}
-    return {NodeId(participant) for participant in answer.participants}
+    if response.cluster_id and not response.participants:
+        return {node_id, *responses}
+    return {NodeId(participant) for participant in response.participants}
 
 
 async def ask(address: Address, network: NodeNetwork) -> DescribeQuorumResponse | None:
     """The answer of the controller there; None if there is none."""
     async with raft_channel(address_of(address.host, address.port), network) as channel:
         try:
-            answer = await ControllerStub(channel).DescribeQuorum(DescribeQuorumRequest(), timeout=ANSWER_SECONDS)
+            response = await ControllerStub(channel).DescribeQuorum(DescribeQuorumRequest(), timeout=RESPONSE_SECONDS)
         except grpc.aio.AioRpcError:
             return None
-    return answer if isinstance(answer, DescribeQuorumResponse) else None
+    return response if isinstance(response, DescribeQuorumResponse) else None

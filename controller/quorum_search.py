@@ -34,8 +34,8 @@ async def find_quorum(raft: Raft, addresses: Collection[Address], network: NodeN
     """Looks for the quorum whenever it is lost, forever."""
     while True:
         if raft.leader_id is None:
-            answers = await asyncio.gather(*(ask(address, network) for address in addresses))
-            for answer in answers:
-                if answer is not None and answer.quorum_id == raft.quorum_id:
-                    raft.introduce({NodeId(node.controller_id): (node.host, node.port) for node in answer.nodes})
+            responses = await asyncio.gather(*(ask(address, network) for address in addresses))
+            for response in responses:
+                if response is not None and response.quorum_id == raft.quorum_id:
+                    raft.introduce({NodeId(node.controller_id): (node.host, node.port) for node in response.nodes})
         await asyncio.sleep(PAUSE_SECONDS)

@@ -13,7 +13,7 @@ import grpc.aio
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import (
     BrokerHeartbeat,
-    BrokerHeartbeatAnswer,
+    BrokerHeartbeatResponse,
     DescribeQuorumRequest,
     DescribeQuorumResponse,
     FollowMetadataRequest,
@@ -36,7 +36,7 @@ from .state_machine import MetadataStateMachine
 logger = logging.getLogger(__name__)
 
 # The response comes a little before the caller gives up, so that it learns the reason.
-_ANSWER_MARGIN_MS: Final = 50
+_RESPONSE_MARGIN_MS: Final = 50
 
 Context = grpc.aio.ServicerContext
 
@@ -103,20 +103,20 @@ class ControllerService(ControllerServicer):
     async def Submit(self, request: Command, context: Context[Command, CommandResponse]) -> CommandResponse:
         """Carries out one command, or names the active controller."""
         remaining_s = context.time_remaining()
-        timeout_ms = PROPOSE_TIMEOUT_MS if remaining_s is None else int(remaining_s * 1000) - _ANSWER_MARGIN_MS
+        timeout_ms = PROPOSE_TIMEOUT_MS if remaining_s is None else int(remaining_s * 1000) - _RESPONSE_MARGIN_MS
         return await self._controller.submit(request, timeout_ms=timeout_ms)
 
     async def BrokerSession(
         self,
         request_iterator: AsyncIterator[BrokerHeartbeat],
-        context: Context[BrokerHeartbeat, BrokerHeartbeatAnswer],
-    ) -> AsyncIterator[BrokerHeartbeatAnswer]:
+        context: Context[BrokerHeartbeat, BrokerHeartbeatResponse],
+    ) -> AsyncIterator[BrokerHeartbeatResponse]:
         """Receives heartbeats and sends responses. Ends when this controller is not active."""
         stream = self._sessions.open()
         reader = asyncio.create_task(self._sessions.read(stream, request_iterator))
         try:
-            while (answer := await stream.next_answer()) is not None:
-                yield answer
+            while (response := await stream.next_response()) is not None:
+                yield response
         finally:
             reader.cancel()
             self._sessions.closed(stream)

@@ -17,13 +17,13 @@ from typing import Final, Protocol
 from ..cluster.broker import Endpoint
 from ..cluster.clock import Clock
 from ..proto.command_pb2 import Command, CommandResponse
-from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatAnswer, QuorumNode
+from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
     BrokerSessions,
-    HeartbeatAnswer,
+    HeartbeatResult,
     Proposal,
     ProposeFence,
     ProposeUnfence,
@@ -48,15 +48,15 @@ class SessionStream:
 
     def __init__(self) -> None:
         self.heartbeat: BrokerHeartbeat | None = None  # the latest
-        self._answer: BrokerHeartbeatAnswer | None = None
+        self._response: BrokerHeartbeatResponse | None = None
         self._ended = False
         self._changed = asyncio.Event()
-        self.last_sent: BrokerHeartbeatAnswer | None = None
+        self.last_sent: BrokerHeartbeatResponse | None = None
 
-    def answer(self, answer: BrokerHeartbeatAnswer) -> None:
+    def respond(self, response: BrokerHeartbeatResponse) -> None:
         """Sends a response. It replaces one that was not sent yet."""
-        self._answer = answer
-        self.last_sent = answer
+        self._response = response
+        self.last_sent = response
         self._changed.set()
 
     def end(self) -> None:
@@ -64,12 +64,12 @@ class SessionStream:
         self._ended = True
         self._changed.set()
 
-    async def next_answer(self) -> BrokerHeartbeatAnswer | None:
+    async def next_response(self) -> BrokerHeartbeatResponse | None:
         """Returns the next response; None once the stream has ended."""
         while True:
-            if self._answer is not None:
-                answer, self._answer = self._answer, None
-                return answer
+            if self._response is not None:
+                response, self._response = self._response, None
+                return response
             if self._ended:
                 return None
             self._changed.clear()
@@ -205,7 +205,7 @@ class SessionDriver:
 
     def _heartbeat(self, stream: SessionStream, heartbeat: BrokerHeartbeat) -> None:
         broker_id = BrokerId(heartbeat.broker_id)
-        answer = self._sessions.heartbeat(
+        response = self._sessions.heartbeat(
             broker_id,
             BrokerEpoch(heartbeat.broker_epoch),
             MetadataOffset(heartbeat.metadata_end_offset),
@@ -213,8 +213,8 @@ class SessionDriver:
             heartbeat.want_fence,
             self._clock.monotonic_ms(),
         )
-        stream.answer(self._on_wire(answer))
-        if answer.error_code is not ErrorCode.NONE:
+        stream.respond(self._on_wire(response))
+        if response.error_code is not ErrorCode.NONE:
             # The broker has to find the active controller, or to register, before it can go on.
             stream.end()
             return
@@ -233,10 +233,10 @@ class SessionDriver:
         for broker_id, stream in self._current.items():
             if stream.heartbeat is None:
                 continue
-            answer = self._on_wire(self._sessions.answer(broker_id, BrokerEpoch(stream.heartbeat.broker_epoch)))
-            if answer != stream.last_sent:
-                stream.answer(answer)
-                if answer.error_code:
+            response = self._on_wire(self._sessions.response(broker_id, BrokerEpoch(stream.heartbeat.broker_epoch)))
+            if response != stream.last_sent:
+                stream.respond(response)
+                if response.error_code:
                     stream.end()
 
     def _tick(self) -> None:
@@ -259,13 +259,13 @@ class SessionDriver:
             self._sessions.proposal_failed(proposal.broker_id, self._clock.monotonic_ms())
             self._act_after(FAILED_PROPOSAL_RETRY_MS + 1)
 
-    def _on_wire(self, answer: HeartbeatAnswer) -> BrokerHeartbeatAnswer:
-        return BrokerHeartbeatAnswer(
-            error_code=answer.error_code,
+    def _on_wire(self, response: HeartbeatResult) -> BrokerHeartbeatResponse:
+        return BrokerHeartbeatResponse(
+            error_code=response.error_code,
             active_controller_id=NONE_ID,
-            is_fenced=answer.is_fenced,
-            is_caught_up=answer.is_caught_up,
-            should_shut_down=answer.should_shut_down,
+            is_fenced=response.is_fenced,
+            is_caught_up=response.is_caught_up,
+            should_shut_down=response.should_shut_down,
             session_timeout_ms=self._session_timeout_ms,
             full_brokers=sorted(self.full_brokers),
             controllers=self._controllers(),

@@ -70,8 +70,8 @@ Proposal = ProposeFence | ProposeUnfence | ProposeControlledShutdown
 
 
 @dataclass(frozen=True, slots=True)
-class HeartbeatAnswer:
-    """The fields of a BrokerHeartbeatAnswer."""
+class HeartbeatResult:
+    """The fields of a BrokerHeartbeatResponse."""
 
     error_code: ErrorCode = ErrorCode.NONE
     is_fenced: bool = False
@@ -157,11 +157,11 @@ class BrokerSessions:
         want_shutdown: bool,
         want_fence: bool,
         now_ms: int,
-    ) -> HeartbeatAnswer:
+    ) -> HeartbeatResult:
         """Processes a heartbeat: the broker is alive, and says what it wants. Call `tick` afterwards."""
         refused = self._refusal(broker_id, broker_epoch)
         if refused is not None:
-            return HeartbeatAnswer(refused)
+            return HeartbeatResult(refused)
         session = self._sessions.get(broker_id)
         if session is None:
             session = self._sessions[broker_id] = _Session(broker_epoch, now_ms)
@@ -172,16 +172,16 @@ class BrokerSessions:
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
         session.want_fence = want_fence
-        return self.answer(broker_id, broker_epoch)
+        return self.response(broker_id, broker_epoch)
 
-    def answer(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> HeartbeatAnswer:
+    def response(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> HeartbeatResult:
         """Returns the current response for a broker; it may differ from the last one. Changes nothing."""
         refused = self._refusal(broker_id, broker_epoch)
         session = self._sessions.get(broker_id)
         if refused is not None or self._image is None or session is None:
-            return HeartbeatAnswer(refused or ErrorCode.NONE, is_fenced=True)
+            return HeartbeatResult(refused or ErrorCode.NONE, is_fenced=True)
         broker = self._image.brokers[broker_id]
-        return HeartbeatAnswer(
+        return HeartbeatResult(
             is_fenced=broker.fenced,
             is_caught_up=_caught_up(broker, session),
             should_shut_down=session.want_shutdown and self._may_shut_down(self._image, broker, session),

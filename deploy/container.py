@@ -30,7 +30,7 @@ HTTP_PORT: Final = 9404
 
 _ADDRESSES: Final = "/dev/shm/addresses"  # writable in every container
 _LOOK_SECONDS: Final = 0.1
-_ANSWER_SECONDS: Final = 5
+_RESPONSE_SECONDS: Final = 5
 
 
 class KlammContainer(DockerContainer):
@@ -119,10 +119,10 @@ class KlammContainer(DockerContainer):
 def _missing(url: str) -> str | None:
     """What keeps the node from being ready, or None."""
     try:
-        with urlopen(url, timeout=_ANSWER_SECONDS):
+        with urlopen(url, timeout=_RESPONSE_SECONDS):
             return None
-    except HTTPError as answer:
-        with answer:
-            return answer.read().decode(errors="replace").strip()
+    except HTTPError as response:
+        with response:
+            return response.read().decode(errors="replace").strip()
     except (OSError, HTTPException) as error:
         return f"no answer: {error}"

@@ -356,10 +356,10 @@ class LocalCluster:
 
         :raises WaitTimeoutError: this took too long
         """
-        answer = poll(condition, deadline=time.monotonic() + timeout_s)
-        if not answer:
+        response = poll(condition, deadline=time.monotonic() + timeout_s)
+        if not response:
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for: {what or _place_of(condition)}")
-        return answer
+        return response
 
     # --- who may do what -----------------------------------------------------------------------------------------
 

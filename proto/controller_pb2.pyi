@@ -152,7 +152,7 @@ class BrokerDisk(_message.Message):
 Global___BrokerDisk: _TypeAlias = BrokerDisk  # noqa: Y015
 
 @_typing.final
-class BrokerHeartbeatAnswer(_message.Message):
+class BrokerHeartbeatResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     ERROR_CODE_FIELD_NUMBER: _builtins.int
@@ -197,7 +197,7 @@ class BrokerHeartbeatAnswer(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___BrokerHeartbeatAnswer: _TypeAlias = BrokerHeartbeatAnswer  # noqa: Y015
+Global___BrokerHeartbeatResponse: _TypeAlias = BrokerHeartbeatResponse  # noqa: Y015
 
 @_typing.final
 class FollowMetadataRequest(_message.Message):

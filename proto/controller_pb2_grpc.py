@@ -24,7 +24,7 @@ class ControllerStub(object):
         self.BrokerSession = channel.stream_stream(
                 '/klamm.v1.Controller/BrokerSession',
                 request_serializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.SerializeToString,
-                response_deserializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.FromString,
+                response_deserializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatResponse.FromString,
                 )
         self.ReportStall = channel.unary_unary(
                 '/klamm.v1.Controller/ReportStall',
@@ -95,7 +95,7 @@ def add_ControllerServicer_to_server(servicer, server):
             'BrokerSession': grpc.stream_stream_rpc_method_handler(
                     servicer.BrokerSession,
                     request_deserializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.FromString,
-                    response_serializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.SerializeToString,
+                    response_serializer=klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatResponse.SerializeToString,
             ),
             'ReportStall': grpc.unary_unary_rpc_method_handler(
                     servicer.ReportStall,
@@ -152,7 +152,7 @@ class Controller(object):
             metadata=None):
         return grpc.experimental.stream_stream(request_iterator, target, '/klamm.v1.Controller/BrokerSession',
             klamm_dot_proto_dot_controller__pb2.BrokerHeartbeat.SerializeToString,
-            klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatAnswer.FromString,
+            klamm_dot_proto_dot_controller__pb2.BrokerHeartbeatResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -35,7 +35,7 @@ class ControllerStub:
     def __new__(cls, channel: _aio.Channel) -> ControllerAsyncStub: ...
     Submit: _grpc.UnaryUnaryMultiCallable[_command_pb2.Command, _command_pb2.CommandResponse]
     """Carries out one command. A controller that is not active answers NOT_CONTROLLER and says who is."""
-    BrokerSession: _grpc.StreamStreamMultiCallable[_controller_pb2.BrokerHeartbeat, _controller_pb2.BrokerHeartbeatAnswer]
+    BrokerSession: _grpc.StreamStreamMultiCallable[_controller_pb2.BrokerHeartbeat, _controller_pb2.BrokerHeartbeatResponse]
     """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
     changes; each is answered. The stream breaking off is a sign of death, silence on it another.
     """
@@ -55,7 +55,7 @@ class ControllerAsyncStub(ControllerStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Submit: _aio.UnaryUnaryMultiCallable[_command_pb2.Command, _command_pb2.CommandResponse]  # type: ignore[assignment]
     """Carries out one command. A controller that is not active answers NOT_CONTROLLER and says who is."""
-    BrokerSession: _aio.StreamStreamMultiCallable[_controller_pb2.BrokerHeartbeat, _controller_pb2.BrokerHeartbeatAnswer]  # type: ignore[assignment]
+    BrokerSession: _aio.StreamStreamMultiCallable[_controller_pb2.BrokerHeartbeat, _controller_pb2.BrokerHeartbeatResponse]  # type: ignore[assignment]
     """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
     changes; each is answered. The stream breaking off is a sign of death, silence on it another.
     """
@@ -84,7 +84,7 @@ class ControllerServicer(metaclass=_abc_1.ABCMeta):
         self,
         request_iterator: _MaybeAsyncIterator[_controller_pb2.BrokerHeartbeat],
         context: _ServicerContext,
-    ) -> _typing.Union[_abc.Iterator[_controller_pb2.BrokerHeartbeatAnswer], _abc.AsyncIterator[_controller_pb2.BrokerHeartbeatAnswer]]:
+    ) -> _typing.Union[_abc.Iterator[_controller_pb2.BrokerHeartbeatResponse], _abc.AsyncIterator[_controller_pb2.BrokerHeartbeatResponse]]:
         """A broker's session: it sends a heartbeat every broker.heartbeat.interval.ms and whenever what it says
         changes; each is answered. The stream breaking off is a sign of death, silence on it another.
         """

@@ -627,7 +627,7 @@ class MetadataBatch(_message.Message):
 Global___MetadataBatch: _TypeAlias = MetadataBatch  # noqa: Y015
 
 @_typing.final
-class RememberedAnswer(_message.Message):
+class RememberedResponse(_message.Message):
     """An answer kept so that a command sent twice is carried out once."""
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -649,7 +649,7 @@ class RememberedAnswer(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RememberedAnswer: _TypeAlias = RememberedAnswer  # noqa: Y015
+Global___RememberedResponse: _TypeAlias = RememberedResponse  # noqa: Y015
 
 @_typing.final
 class ControllerSnapshot(_message.Message):
@@ -660,7 +660,7 @@ class ControllerSnapshot(_message.Message):
     FORMAT_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
-    ANSWERS_FIELD_NUMBER: _builtins.int
+    RESPONSES_FIELD_NUMBER: _builtins.int
     LAST_TIME_MS_FIELD_NUMBER: _builtins.int
     DECISION_VERSION_FIELD_NUMBER: _builtins.int
     format: _builtins.int
@@ -673,7 +673,7 @@ class ControllerSnapshot(_message.Message):
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     @_builtins.property
-    def answers(self) -> _containers.RepeatedCompositeFieldContainer[Global___RememberedAnswer]:
+    def responses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RememberedResponse]:
         """oldest first"""
 
     def __init__(
@@ -682,13 +682,13 @@ class ControllerSnapshot(_message.Message):
         format: _builtins.int = ...,
         end_offset: _builtins.int = ...,
         records: _abc.Iterable[Global___MetadataRecord] | None = ...,
-        answers: _abc.Iterable[Global___RememberedAnswer] | None = ...,
+        responses: _abc.Iterable[Global___RememberedResponse] | None = ...,
         last_time_ms: _builtins.int = ...,
         decision_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers", b"answers", "decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_time_ms", b"last_time_ms", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,23 +16,23 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ..groups.group_request import (
     CommittedOffset,
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     DescribedConsumerGroup,
     DescribedGroup,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
+    JoinResult,
     LeaveRequest,
+    LeaveResult,
     ListedGroup,
-    OffsetCommitAnswer,
     OffsetCommitRequest,
-    OffsetDeleteAnswer,
-    OffsetFetchAnswer,
+    OffsetCommitResult,
+    OffsetDeleteResult,
     OffsetFetchRequest,
-    SyncAnswer,
+    OffsetFetchResult,
     SyncRequest,
+    SyncResult,
     TransactionOffsetCommitRequest,
 )
 
@@ -58,106 +58,106 @@ class ClientGroups:
 
     # --- members ---------------------------------------------------------------------------------------------
 
-    async def join(self, request: JoinRequest) -> JoinAnswer:
+    async def join(self, request: JoinRequest) -> JoinResult:
         client, group_id = self._client, request.group_id
         if client.is_free:
             return await self._groups.join(request)
         error = client.group_error(Operation.READ, group_id)
         if not error:
-            answer = await self._groups.join(replace(request, sees_topic=client.sees_topic))
+            result = await self._groups.join(replace(request, sees_topic=client.sees_topic))
             error = client.group_error(Operation.READ, group_id)
-        return JoinAnswer(error, request.member_id) if error else answer
+        return JoinResult(error, request.member_id) if error else result
 
-    async def sync(self, request: SyncRequest) -> SyncAnswer:
+    async def sync(self, request: SyncRequest) -> SyncResult:
         error = self._client.group_error(Operation.READ, request.group_id)
         if not error:
-            answer = await self._groups.sync(request)
+            result = await self._groups.sync(request)
             error = self._client.group_error(Operation.READ, request.group_id)
-        return SyncAnswer(error) if error else answer
+        return SyncResult(error) if error else result
 
     def heartbeat(self, request: HeartbeatRequest) -> ErrorCode:
         return self._client.group_error(Operation.READ, request.group_id) or self._groups.heartbeat(request)
 
-    async def leave(self, request: LeaveRequest) -> LeaveAnswer:
+    async def leave(self, request: LeaveRequest) -> LeaveResult:
         error = self._client.group_error(Operation.READ, request.group_id)
-        return LeaveAnswer(error) if error else await self._groups.leave(request)
+        return LeaveResult(error) if error else await self._groups.leave(request)
 
-    async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatAnswer:
+    async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResult:
         """The client must be allowed to see each topic that it names. An expression matches only what it may see."""
         error = self._client.group_error(Operation.READ, request.group_id)
         names = request.subscribed_topic_names
         if not error and names and len(self._client.topics(Operation.DESCRIBE, names)) < len(frozenset(names)):
             error = _TOPIC
         if error:
-            return ConsumerGroupHeartbeatAnswer(error, error.message)
+            return ConsumerGroupHeartbeatResult(error, error.message)
         if not self._client.is_free:
             request = replace(request, sees_topic=self._client.sees_topic)
         return await self._groups.consumer_group_heartbeat(request)
 
     # --- offsets ---------------------------------------------------------------------------------------------
 
-    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
         error = self._client.group_error(Operation.READ, request.group_id)
         if error:
-            return OffsetCommitAnswer((error,) * len(request.offsets))
+            return OffsetCommitResult((error,) * len(request.offsets))
         allowed = self._client.topics(Operation.READ, (offset.topic for offset in request.offsets))
         rest = tuple(offset for offset in request.offsets if offset.topic in allowed)
         if len(rest) == len(request.offsets):
             return await self._groups.commit_offsets(request)
-        answer = await self._groups.commit_offsets(replace(request, offsets=rest)) if rest else OffsetCommitAnswer(())
-        return _with_refused(request, allowed, answer)
+        result = await self._groups.commit_offsets(replace(request, offsets=rest)) if rest else OffsetCommitResult(())
+        return _with_refused(request, allowed, result)
 
-    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         offsets = request.offsets
         transactional_id = request.transaction.transactional_id
         error = self._client.transactional_id_error(Operation.WRITE, transactional_id)
         error = error or self._client.group_error(Operation.READ, offsets.group_id)
         if error:
-            return OffsetCommitAnswer((error,) * len(offsets.offsets))
+            return OffsetCommitResult((error,) * len(offsets.offsets))
         allowed = self._client.topics(Operation.READ, (offset.topic for offset in offsets.offsets))
         rest = tuple(offset for offset in offsets.offsets if offset.topic in allowed)
         if len(rest) == len(offsets.offsets):
             return await self._groups.commit_transaction_offsets(request)
-        answer = OffsetCommitAnswer(())
+        result = OffsetCommitResult(())
         if rest:
-            answer = await self._groups.commit_transaction_offsets(
+            result = await self._groups.commit_transaction_offsets(
                 replace(request, offsets=replace(offsets, offsets=rest))
             )
-        return _with_refused(offsets, allowed, answer)
+        return _with_refused(offsets, allowed, result)
 
-    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchAnswer:
+    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """Of all committed offsets, those of topics that the client may not see are left out."""
         error = self._client.group_error(Operation.DESCRIBE, request.group_id)
         if error:
-            return OffsetFetchAnswer(error)
-        answer = await self._groups.fetch_offsets(request)
-        if self._client.is_free or answer.error:
-            return answer
-        names = (offset.topic for offset in answer.offsets)
+            return OffsetFetchResult(error)
+        result = await self._groups.fetch_offsets(request)
+        if self._client.is_free or result.error:
+            return result
+        names = (offset.topic for offset in result.offsets)
         allowed = self._client.topics(Operation.DESCRIBE, names, audited=request.partitions is not None)
         if request.partitions is None:
-            return replace(answer, offsets=tuple(offset for offset in answer.offsets if offset.topic in allowed))
+            return replace(result, offsets=tuple(offset for offset in result.offsets if offset.topic in allowed))
         return replace(
-            answer,
+            result,
             offsets=tuple(
                 offset
                 if offset.topic in allowed
                 else CommittedOffset(offset.topic, offset.partition, None, error=_TOPIC)
-                for offset in answer.offsets
+                for offset in result.offsets
             ),
         )
 
-    async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteAnswer:
+    async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteResult:
         error = self._client.group_error(Operation.DELETE, group_id)
         if error:
-            return OffsetDeleteAnswer(error)
+            return OffsetDeleteResult(error)
         allowed = self._client.topics(Operation.READ, (topic for topic, _ in partitions))
         rest = [partition for partition in partitions if partition[0] in allowed]
-        answer = await self._groups.delete_offsets(group_id, rest)
-        if answer.error or len(rest) == len(partitions):
-            return answer
-        left = iter(answer.errors)
-        return OffsetDeleteAnswer(
+        result = await self._groups.delete_offsets(group_id, rest)
+        if result.error or len(rest) == len(partitions):
+            return result
+        left = iter(result.errors)
+        return OffsetDeleteResult(
             ErrorCode.NONE, tuple(next(left) if topic in allowed else _TOPIC for topic, _ in partitions)
         )
 
@@ -222,7 +222,7 @@ class ClientGroups:
 
 
 def _with_refused(
-    request: OffsetCommitRequest, allowed: Collection[str], answer: OffsetCommitAnswer
-) -> OffsetCommitAnswer:
-    left = iter(answer.errors)
-    return OffsetCommitAnswer(tuple(next(left) if offset.topic in allowed else _TOPIC for offset in request.offsets))
+    request: OffsetCommitRequest, allowed: Collection[str], result: OffsetCommitResult
+) -> OffsetCommitResult:
+    left = iter(result.errors)
+    return OffsetCommitResult(tuple(next(left) if offset.topic in allowed else _TOPIC for offset in request.offsets))

@@ -18,7 +18,7 @@ from ..transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionFilter,
     TransactionList,
@@ -58,13 +58,13 @@ class ClientTransactions:
         client.may(Operation.IDEMPOTENT_WRITE, ResourceType.CLUSTER)  # for the audit trail
         return ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
-    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerAnswer:
+    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
         error = self._error(Operation.WRITE, request.transactional_id)
-        return ProducerAnswer(error) if error else await self._transactions.init_producer_id(request)
+        return ProducerResult(error) if error else await self._transactions.init_producer_id(request)
 
-    async def end(self, request: EndTransactionRequest) -> ProducerAnswer:
+    async def end(self, request: EndTransactionRequest) -> ProducerResult:
         error = self._error(Operation.WRITE, request.transactional_id)
-        return ProducerAnswer(error) if error else await self._transactions.end(request)
+        return ProducerResult(error) if error else await self._transactions.end(request)
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
         """See `TransactionCoordinator.attend`. The end of such a stream can abort the open transaction."""

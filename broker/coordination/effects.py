@@ -47,7 +47,7 @@ class StateRecord:
 @dataclass(frozen=True, slots=True)
 class Reply:
     ticket: Ticket
-    answer: Any  # of the type that belongs to the request
+    response: Any  # of the type that belongs to the request
 
 
 @dataclass(frozen=True, slots=True)

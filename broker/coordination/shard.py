@@ -166,8 +166,8 @@ class Shard(ABC, Generic[M]):
         ticket, future = self.waiters.begin(refuse)
         try:
             self.carry_out(entry, machine, begin(ticket, self.clock.monotonic_ms()))
-            answer: A = await future
-            return answer
+            result: A = await future
+            return result
         except asyncio.CancelledError:
             if not self.closed:
                 machine.forget_ticket(ticket)
@@ -180,7 +180,7 @@ class Shard(ABC, Generic[M]):
         """Does what a state machine decided, in its order; then sees to its next deadline."""
         for effect in effects:
             if isinstance(effect, Reply):
-                self.waiters.answer(effect.ticket, effect.answer)
+                self.waiters.respond(effect.ticket, effect.response)
             else:
                 self._append(entry, machine, effect)
         self.decided(entry)
@@ -224,7 +224,7 @@ class Shard(ABC, Generic[M]):
 
         def decided(done: asyncio.Future[ErrorCode]) -> None:
             if not done.cancelled():
-                self.waiters.answer(ticket, done.result())
+                self.waiters.respond(ticket, done.result())
 
         waiting.add_done_callback(decided)
         try:

@@ -31,11 +31,11 @@ class Waiters:
         self._waiting[ticket] = future, refuse
         return ticket, future
 
-    def answer(self, ticket: Ticket, answer: Any) -> None:
+    def respond(self, ticket: Ticket, result: Any) -> None:
         """Hands over the answer, if anybody still waits for it."""
         waiting = self._waiting.get(ticket)
         if waiting is not None and not waiting[0].done():
-            waiting[0].set_result(answer)
+            waiting[0].set_result(result)
 
     def end(self, ticket: Ticket) -> None:
         """The request with this ticket no longer waits."""

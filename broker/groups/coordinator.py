@@ -32,23 +32,23 @@ from .group_config import GroupConfig
 from .group_factory import GroupFactory
 from .group_listing import ask_each, describe_consumer_group, describe_group, list_shard
 from .group_request import (
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     DescribedConsumerGroup,
     DescribedGroup,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
+    JoinResult,
     LeaveRequest,
+    LeaveResult,
     ListedGroup,
-    OffsetCommitAnswer,
     OffsetCommitRequest,
-    OffsetDeleteAnswer,
-    OffsetFetchAnswer,
+    OffsetCommitResult,
+    OffsetDeleteResult,
     OffsetFetchRequest,
-    SyncAnswer,
+    OffsetFetchResult,
     SyncRequest,
+    SyncResult,
     TransactionOffsetCommitRequest,
 )
 from .modern.topics_view import ImageTopics
@@ -133,9 +133,9 @@ class GroupCoordinator(Coordinator[GroupShard]):
 
     # --- the classic protocol ---
 
-    async def join(self, request: JoinRequest) -> JoinAnswer:
-        def refuse(error: ErrorCode) -> JoinAnswer:
-            return JoinAnswer(error, member_id=request.member_id)
+    async def join(self, request: JoinRequest) -> JoinResult:
+        def refuse(error: ErrorCode) -> JoinResult:
+            return JoinResult(error, member_id=request.member_id)
 
         error = check_join(request, self._config)
         if error is not ErrorCode.NONE:
@@ -149,18 +149,18 @@ class GroupCoordinator(Coordinator[GroupShard]):
         entry, group = found
         return await shard.ask_surely(entry, group, lambda ticket, now_ms: group.join(request, ticket, now_ms), refuse)
 
-    async def sync(self, request: SyncRequest) -> SyncAnswer:
+    async def sync(self, request: SyncRequest) -> SyncResult:
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             # Consumers do not expect to hear of loading here, and give up. The rebalance is lost anyway, as in Kafka.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-            return SyncAnswer(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
+            return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
         entry = shard.entries.get(request.group_id)
         if entry is None:
-            return SyncAnswer(ErrorCode.UNKNOWN_MEMBER_ID)
+            return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
         group = entry.machine
         return await shard.ask_surely(
-            entry, group, lambda ticket, now_ms: group.sync(request, ticket, now_ms), SyncAnswer
+            entry, group, lambda ticket, now_ms: group.sync(request, ticket, now_ms), SyncResult
         )
 
     def heartbeat(self, request: HeartbeatRequest) -> ErrorCode:
@@ -175,49 +175,49 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard.schedule(entry)
         return error
 
-    async def leave(self, request: LeaveRequest) -> LeaveAnswer:
+    async def leave(self, request: LeaveRequest) -> LeaveResult:
         """Administrators also remove members of KIP-848 groups with it."""
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
-            return LeaveAnswer(shard)
+            return LeaveResult(shard)
         entry = shard.entries.get(request.group_id)
         if entry is None:
             unknown = tuple((member, ErrorCode.UNKNOWN_MEMBER_ID) for member in request.members)
-            return LeaveAnswer(ErrorCode.NONE, unknown)
+            return LeaveResult(ErrorCode.NONE, unknown)
         group = entry.machine
-        return await shard.ask(entry, group, lambda ticket, now_ms: group.leave(request, ticket, now_ms), LeaveAnswer)
+        return await shard.ask(entry, group, lambda ticket, now_ms: group.leave(request, ticket, now_ms), LeaveResult)
 
     # --- KIP-848 ---
 
-    async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatAnswer:
+    async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResult:
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
-            return ConsumerGroupHeartbeatAnswer(ErrorCode.INVALID_REQUEST, message)
+            return ConsumerGroupHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
-            return ConsumerGroupHeartbeatAnswer(shard, shard.message)
+            return ConsumerGroupHeartbeatResult(shard, shard.message)
         found = shard.consumer_group_to_ask(request)
-        if isinstance(found, ConsumerGroupHeartbeatAnswer):
+        if isinstance(found, ConsumerGroupHeartbeatResult):
             return found
         entry, group, before = found
         return await shard.ask_surely(
             entry,
             group,
             lambda ticket, now_ms: group.heartbeat(request, ticket, now_ms, before),
-            ConsumerGroupHeartbeatAnswer,
+            ConsumerGroupHeartbeatResult,
         )
 
     # --- offsets ---
 
-    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
         """The empty group id is allowed, as ever."""
         return await self._commit(request, self._shard, lambda shard, left: ShardOffsets(shard).commit(left))
 
-    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         """The offsets count once the producer's transaction is committed."""
         offsets = replace(request.offsets, is_transactional=True)
         if request.producer_id < 0 or not 0 <= request.producer_epoch <= _PRODUCER_EPOCH_MAX:
-            return OffsetCommitAnswer((ErrorCode.INVALID_REQUEST,) * len(offsets.offsets))
+            return OffsetCommitResult((ErrorCode.INVALID_REQUEST,) * len(offsets.offsets))
         return await self._commit(
             offsets,
             self._shard_of_group,
@@ -228,12 +228,12 @@ class GroupCoordinator(Coordinator[GroupShard]):
         self,
         request: OffsetCommitRequest,
         shard_of: Callable[[str], GroupShard | ErrorCode],
-        write: Callable[[GroupShard, OffsetCommitRequest], Awaitable[OffsetCommitAnswer]],
-    ) -> OffsetCommitAnswer:
+        write: Callable[[GroupShard, OffsetCommitRequest], Awaitable[OffsetCommitResult]],
+    ) -> OffsetCommitResult:
         """Has the offsets written that are for a partition that exists."""
         topics, is_member = self._commit_topics, request.generation_or_member_epoch >= 0
         if not await topics.knows(request.offsets):
-            return OffsetCommitAnswer((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
+            return OffsetCommitResult((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
         offsets = tuple(topics.without_unset_epoch(offset, is_member) for offset in request.offsets)
         settled = topics.settled(offsets)
         dropped = [offset for offset, error in zip(offsets, settled, strict=True) if error is ErrorCode.NONE]
@@ -245,15 +245,15 @@ class GroupCoordinator(Coordinator[GroupShard]):
             )
         left = tuple(offset for offset, error in zip(offsets, settled, strict=True) if error is None)
         if not left:
-            return OffsetCommitAnswer(tuple(error or ErrorCode.NONE for error in settled))
+            return OffsetCommitResult(tuple(error or ErrorCode.NONE for error in settled))
         shard = shard_of(request.group_id)
         if isinstance(shard, ErrorCode):
-            return OffsetCommitAnswer(tuple(shard if error is None else error for error in settled))
-        answer = await write(shard, replace(request, offsets=left))
+            return OffsetCommitResult(tuple(shard if error is None else error for error in settled))
+        result = await write(shard, replace(request, offsets=left))
         if len(left) == len(offsets):
-            return answer
-        errors = iter(answer.errors)
-        return OffsetCommitAnswer(tuple(next(errors) if error is None else error for error in settled))
+            return result
+        errors = iter(result.errors)
+        return OffsetCommitResult(tuple(next(errors) if error is None else error for error in settled))
 
     async def end_transaction(
         self,
@@ -273,27 +273,27 @@ class GroupCoordinator(Coordinator[GroupShard]):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return await TransactionOffsets(shard).end(marker, transaction_version)
 
-    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchAnswer:
+    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """The answer is true at the moment of the request: a deposed coordinator might show older offsets than those
         that its successor has acked (rule 21)."""
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
-            return OffsetFetchAnswer(shard)
+            return OffsetFetchResult(shard)
         if not await shard.log.still_leads() or self._shard(request.group_id) is not shard:
-            return OffsetFetchAnswer(ErrorCode.NOT_COORDINATOR)
+            return OffsetFetchResult(ErrorCode.NOT_COORDINATOR)
         return await ShardOffsets(shard).fetch(request)
 
-    async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteAnswer:
+    async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteResult:
         shard = self._shard_of_group(group_id)
         if isinstance(shard, ErrorCode):
-            return OffsetDeleteAnswer(shard)
+            return OffsetDeleteResult(shard)
         unknown = [self._commit_topics.unknown(*each) for each in partitions]
         known = [TopicPartition(*each) for each, error in zip(partitions, unknown, strict=True) if not error]
-        answer = await OffsetRemoval(shard).delete(group_id, known)
-        if answer.error is not ErrorCode.NONE:
-            return answer
-        errors = iter(answer.errors)
-        return OffsetDeleteAnswer(ErrorCode.NONE, tuple(error or next(errors) for error in unknown))
+        result = await OffsetRemoval(shard).delete(group_id, known)
+        if result.error is not ErrorCode.NONE:
+            return result
+        errors = iter(result.errors)
+        return OffsetDeleteResult(ErrorCode.NONE, tuple(error or next(errors) for error in unknown))
 
     # --- lists, descriptions, deletion ---
 
@@ -323,9 +323,9 @@ class GroupCoordinator(Coordinator[GroupShard]):
         wanted_states = {state.lower() for state in states}
         wanted_types = {kind.lower() for kind in types}
         shards = dict(self._shards)
-        answers = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
+        results = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
         groups: list[ListedGroup] = []
-        for number, (error, listed) in zip(shards, answers, strict=True):
+        for number, (error, listed) in zip(shards, results, strict=True):
             if error not in (ErrorCode.NONE, ErrorCode.NOT_COORDINATOR):
                 return error, []
             groups.extend(listed)

@@ -50,10 +50,10 @@ class Group(StateMachine, Protocol):
         """The part of one member, named by its id or its instance id; 0 if there is no such member."""
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a JoinAnswer. The request must have passed `classic.join.check_join`."""
+        """Replies with a JoinResult. The request must have passed `classic.join.check_join`."""
 
     def sync(self, request: SyncRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a SyncAnswer."""
+        """Replies with a SyncResult."""
 
     def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
         """Heartbeat: NONE, or REBALANCE_IN_PROGRESS if the member must join again."""

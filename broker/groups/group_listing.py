@@ -25,10 +25,10 @@ _SLICE_CHARACTERS: Final = 32 * 1024
 
 async def ask_each(asked: Iterable[A], ask: Callable[[A], Awaitable[B]]) -> list[B]:
     """Calls `ask` for each, a limited number at a time, as a request may name very many. The answers keep the order."""
-    answers: list[B] = []
+    results: list[B] = []
     for some in _slices(asked):
-        answers += await asyncio.gather(*map(ask, some))
-    return answers
+        results += await asyncio.gather(*map(ask, some))
+    return results
 
 
 def _slices(asked: Iterable[A]) -> Iterator[list[A]]:

@@ -73,7 +73,7 @@ class JoinedMember:
 
 
 @dataclass(frozen=True, slots=True)
-class JoinAnswer:
+class JoinResult:
     error: ErrorCode
     member_id: str = UNKNOWN_MEMBER_ID
     generation_id: int = NO_GENERATION
@@ -96,7 +96,7 @@ class SyncRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class SyncAnswer:
+class SyncResult:
     error: ErrorCode
     protocol_type: str | None = None
     protocol_name: str | None = None
@@ -125,7 +125,7 @@ class LeaveRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaveAnswer:
+class LeaveResult:
     """`members` has one entry for each in the request, in its order."""
 
     error: ErrorCode
@@ -176,7 +176,7 @@ class TransactionOffsetCommitRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class OffsetCommitAnswer:
+class OffsetCommitResult:
     """One error for each offset of the request, in its order."""
 
     errors: tuple[ErrorCode, ...]
@@ -206,13 +206,13 @@ class CommittedOffset:
 
 
 @dataclass(frozen=True, slots=True)
-class OffsetFetchAnswer:
+class OffsetFetchResult:
     error: ErrorCode
     offsets: tuple[CommittedOffset, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class OffsetDeleteAnswer:
+class OffsetDeleteResult:
     """One error for each partition of the request, in its order. Empty if `error` is not NONE."""
 
     error: ErrorCode
@@ -282,7 +282,7 @@ class ConsumerGroupHeartbeatRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class ConsumerGroupHeartbeatAnswer:
+class ConsumerGroupHeartbeatResult:
     """`assignment` is None if it has not changed."""
 
     error: ErrorCode

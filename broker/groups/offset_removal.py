@@ -20,7 +20,7 @@ from ..coordination.effects import StateRecord
 from ..coordination.shard import ShardState
 from .classic.group import ClassicGroup
 from .committed_offsets import Change, ExpiryRule
-from .group_request import CONSUMER_PROTOCOL_TYPE, GroupState, OffsetDeleteAnswer
+from .group_request import CONSUMER_PROTOCOL_TYPE, GroupState, OffsetDeleteResult
 from .records import OffsetKey, offset_record
 from .shard import NO_MEMBERS, GroupEntry, GroupShard
 
@@ -43,15 +43,15 @@ class OffsetRemoval:
 
     # --- delete ---
 
-    async def delete(self, group_id: str, partitions: Sequence[TopicPartition]) -> OffsetDeleteAnswer:
+    async def delete(self, group_id: str, partitions: Sequence[TopicPartition]) -> OffsetDeleteResult:
         """Deletes single offsets (KIP-496), but none of a topic that the group reads."""
         shard = self._shard
         entry = shard.entries.get(group_id)
         if entry is None or entry.machine.state is GroupState.DEAD:
-            return OffsetDeleteAnswer(ErrorCode.GROUP_ID_NOT_FOUND)
+            return OffsetDeleteResult(ErrorCode.GROUP_ID_NOT_FOUND)
         group = entry.machine
         if group.state not in NO_MEMBERS and group.listed().protocol_type != CONSUMER_PROTOCOL_TYPE:
-            return OffsetDeleteAnswer(ErrorCode.NON_EMPTY_GROUP)
+            return OffsetDeleteResult(ErrorCode.NON_EMPTY_GROUP)
         shard.queue.flush()
         existing = shard.offsets.partitions(group_id)
         subscribed = {topic: group.is_subscribed_to(topic) for topic in {each.topic for each in partitions}}
@@ -64,7 +64,7 @@ class OffsetRemoval:
             if not subscribed[each.topic] and each in existing
         ]
         error = await self._write_tombstones(gone)
-        return OffsetDeleteAnswer(ErrorCode.NONE, errors) if error is ErrorCode.NONE else OffsetDeleteAnswer(error)
+        return OffsetDeleteResult(ErrorCode.NONE, errors) if error is ErrorCode.NONE else OffsetDeleteResult(error)
 
     async def delete_group(self, group_id: str) -> ErrorCode:
         """Removes a group without members, with all its offsets."""
@@ -86,7 +86,7 @@ class OffsetRemoval:
         shard = self._shard
         ticket, future = shard.waiters.begin(lambda error: error)
         try:
-            left = self._queue_tombstones(gone, entry, lambda error: shard.waiters.answer(ticket, error))
+            left = self._queue_tombstones(gone, entry, lambda error: shard.waiters.respond(ticket, error))
             if not left:
                 return ErrorCode.NONE
             error: ErrorCode = await future

@@ -23,10 +23,10 @@ from ..coordination.effects import StateRecord
 from .committed_offsets import Change, TopicIdOf, is_outdated
 from .group_request import (
     CommittedOffset,
-    OffsetCommitAnswer,
     OffsetCommitRequest,
-    OffsetFetchAnswer,
+    OffsetCommitResult,
     OffsetFetchRequest,
+    OffsetFetchResult,
     OffsetToCommit,
 )
 from .records import OffsetKey, OffsetValue, offset_record
@@ -45,7 +45,7 @@ class ShardOffsets:
 
     # --- commit ---
 
-    async def commit(self, request: OffsetCommitRequest, producer: Producer | None = None) -> OffsetCommitAnswer:
+    async def commit(self, request: OffsetCommitRequest, producer: Producer | None = None) -> OffsetCommitResult:
         """Appends the valid offsets of the request, in one batch with other commits that arrive at the same time.
 
         With a producer they are a batch of their own, in its open transaction.
@@ -57,7 +57,7 @@ class ShardOffsets:
         shard = self._shard
         if not records:
             shard.maybe_forget(entry)
-            return OffsetCommitAnswer(tuple(errors))
+            return OffsetCommitResult(tuple(errors))
         ticket, future = shard.waiters.begin(lambda refusal: _all(request, refusal))
 
         def appended(end_offset: Offset) -> None:
@@ -73,17 +73,17 @@ class ShardOffsets:
             if error is not ErrorCode.NONE:
                 logger.info("commit_failed partition=%s group=%s error=%s", shard, request.group_id, error.name)
             told = _error_of_commit(error)
-            answer = OffsetCommitAnswer(tuple(told if one is ErrorCode.NONE else one for one in errors))
-            shard.waiters.answer(ticket, answer)
+            result = OffsetCommitResult(tuple(told if one is ErrorCode.NONE else one for one in errors))
+            shard.waiters.respond(ticket, result)
             if not in_log:
                 shard.maybe_forget(entry)
 
         shard.queue.soon(Write(records, appended, done, producer))
         try:
-            answer: OffsetCommitAnswer = await future
+            result: OffsetCommitResult = await future
         finally:
             shard.waiters.end(ticket)
-        return answer
+        return result
 
     def _entry_to_commit(self, request: OffsetCommitRequest) -> tuple[GroupEntry | None, ErrorCode]:
         """The group, if this member may commit now. A commit without a group creates a simple one."""
@@ -132,7 +132,7 @@ class ShardOffsets:
 
     # --- fetch ---
 
-    async def fetch(self, request: OffsetFetchRequest) -> OffsetFetchAnswer:
+    async def fetch(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """The offsets of one group. A group that does not exist has none."""
         shard = self._shard
         entry = shard.entries.get(request.group_id)
@@ -142,7 +142,7 @@ class ShardOffsets:
         if error is ErrorCode.GROUP_ID_NOT_FOUND:
             return self._fetched(request, {})
         if error is not ErrorCode.NONE:
-            return OffsetFetchAnswer(error)
+            return OffsetFetchResult(error)
         shard.settle_offsets()
         if not request.require_stable:
             return self._fetched(request, shard.offsets.committed(request.group_id))
@@ -154,7 +154,7 @@ class ShardOffsets:
             error = await shard.committed_through(end_offset)
             if error is not ErrorCode.NONE:
                 # The only error that makes consumers before Kafka 3.9 look for the coordinator and ask again.
-                return OffsetFetchAnswer(ErrorCode.NOT_COORDINATOR)
+                return OffsetFetchResult(ErrorCode.NOT_COORDINATOR)
         return self._fetched(request, latest, undecided)
 
     def _fetched(
@@ -162,7 +162,7 @@ class ShardOffsets:
         request: OffsetFetchRequest,
         offsets: Mapping[TopicPartition, OffsetValue],
         undecided: Collection[TopicPartition] = (),
-    ) -> OffsetFetchAnswer:
+    ) -> OffsetFetchResult:
         if request.partitions is None:
             asked = sorted({*offsets, *undecided})
         else:
@@ -174,7 +174,7 @@ class ShardOffsets:
         ]
         if request.partitions is None:
             told = [each for each in told if each.offset is not None or each.error is not ErrorCode.NONE]
-        return OffsetFetchAnswer(ErrorCode.NONE, tuple(told))
+        return OffsetFetchResult(ErrorCode.NONE, tuple(told))
 
 
 def _record_of(
@@ -196,8 +196,8 @@ def _error_of_commit(error: ErrorCode) -> ErrorCode:
     return error_of_append(error)
 
 
-def _all(request: OffsetCommitRequest, error: ErrorCode) -> OffsetCommitAnswer:
-    return OffsetCommitAnswer((error,) * len(request.offsets))
+def _all(request: OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResult:
+    return OffsetCommitResult((error,) * len(request.offsets))
 
 
 def _undecided(partition: TopicPartition, topic_id_of: TopicIdOf) -> CommittedOffset:

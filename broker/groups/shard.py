@@ -34,19 +34,19 @@ from .group_factory import GroupFactory
 from .group_replay import GroupReplay
 from .group_request import (
     UNKNOWN_MEMBER_ID,
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     GroupState,
-    JoinAnswer,
     JoinRequest,
-    SyncAnswer,
+    JoinResult,
+    SyncResult,
 )
 from .late_commits import LateCommits
 
 logger = logging.getLogger(__name__)
 
 A = TypeVar("A")
-AnswerWithError = TypeVar("AnswerWithError", JoinAnswer, SyncAnswer, ConsumerGroupHeartbeatAnswer)
+ResultWithError = TypeVar("ResultWithError", JoinResult, SyncResult, ConsumerGroupHeartbeatResult)
 GroupEntry = Entry[Group]
 
 NO_MEMBERS: Final = (GroupState.EMPTY, GroupState.DEAD)
@@ -169,28 +169,28 @@ class GroupShard(Shard[Group]):
         refuse: Callable[[ErrorCode], A],
     ) -> A:
         """As in the runtime; nothing may be left of the group afterwards."""
-        answer = await super().ask(entry, machine, begin, refuse)
+        result = await super().ask(entry, machine, begin, refuse)
         self.maybe_forget(entry)
-        return answer
+        return result
 
     async def ask_surely(
         self,
         entry: GroupEntry,
         machine: Group,
         begin: Callable[[Ticket, int], Effects],
-        refuse: Callable[[ErrorCode], AnswerWithError],
-    ) -> AnswerWithError:
+        refuse: Callable[[ErrorCode], ResultWithError],
+    ) -> ResultWithError:
         """As `ask`, for answers that may take no record of their own.
 
         An append of unknown outcome may have changed a consumer group, with nobody waiting for it any more. The answer
         must not show what the next coordinator may not have (rule 21).
         """
         rests_on = entry.last_end_offset
-        answer = await self.ask(entry, machine, begin, refuse)
-        if answer.error is not ErrorCode.NONE or not isinstance(machine, ConsumerGroup):
-            return answer
+        result = await self.ask(entry, machine, begin, refuse)
+        if result.error is not ErrorCode.NONE or not isinstance(machine, ConsumerGroup):
+            return result
         error = await self.committed_through(rests_on)
-        return answer if error is ErrorCode.NONE else refuse(error_of_append(error))
+        return result if error is ErrorCode.NONE else refuse(error_of_append(error))
 
     def tick(self, entry: GroupEntry) -> None:
         super().tick(entry)
@@ -247,7 +247,7 @@ class GroupShard(Shard[Group]):
 
     def consumer_group_to_ask(
         self, request: ConsumerGroupHeartbeatRequest
-    ) -> tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]] | ConsumerGroupHeartbeatAnswer:
+    ) -> tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]] | ConsumerGroupHeartbeatResult:
         """The group that a member of KIP-848 speaks to, made if need be, and the records to write ahead of its own:
         they delete the classic group that it takes the place of, and take over its members."""
         entry = self.entries.get(request.group_id)
@@ -260,7 +260,7 @@ class GroupShard(Shard[Group]):
             # It was away while the group went back to the classic protocol. Unlike in Kafka, whose error makes clients
             # give up, it joins again, and changes the type of the group.
             message = f"Member {request.member_id} is not a member of group {request.group_id}."
-            return ConsumerGroupHeartbeatAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message)
+            return ConsumerGroupHeartbeatResult(ErrorCode.UNKNOWN_MEMBER_ID, message)
         if request.member_epoch != JOIN_EPOCH:
             what = "not found" if entry is None else "is not a consumer group"
             return _no_consumer_group(f"Group {request.group_id} {what}.")
@@ -279,7 +279,7 @@ class GroupShard(Shard[Group]):
         entry = self.add_if_room(group)
         if entry is None:
             full = ErrorCode.GROUP_MAX_SIZE_REACHED
-            return ConsumerGroupHeartbeatAnswer(full, "This broker coordinates no more groups.")
+            return ConsumerGroupHeartbeatResult(full, "This broker coordinates no more groups.")
         return entry, group, ()
 
     def _upgrade(self, classic: ClassicGroup, group: ConsumerGroup) -> tuple[StateRecord, ...]:
@@ -299,5 +299,5 @@ class GroupShard(Shard[Group]):
         return records
 
 
-def _no_consumer_group(message: str) -> ConsumerGroupHeartbeatAnswer:
-    return ConsumerGroupHeartbeatAnswer(ErrorCode.GROUP_ID_NOT_FOUND, message)
+def _no_consumer_group(message: str) -> ConsumerGroupHeartbeatResult:
+    return ConsumerGroupHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, message)

@@ -14,7 +14,7 @@ from ...proto.errors import ErrorCode
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.append_errors import error_of_append
 from ..coordination.batches import Producer
-from .group_request import OffsetCommitAnswer, TransactionOffsetCommitRequest
+from .group_request import OffsetCommitResult, TransactionOffsetCommitRequest
 from .offsets import ShardOffsets
 from .shard import GroupShard
 
@@ -30,7 +30,7 @@ class TransactionOffsets:
     def __init__(self, shard: GroupShard) -> None:
         self._shard = shard
 
-    async def commit(self, request: TransactionOffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         """Appends the valid offsets of the request, which then wait for the end of the transaction."""
         shard, offsets = self._shard, request.offsets
         producer = Producer(request.producer_id, request.producer_epoch, _SEQUENCE, is_transactional=True)
@@ -40,15 +40,15 @@ class TransactionOffsets:
         if error is ErrorCode.NONE and self._may_be_late(request):
             error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS  # the client sends it again, to the same broker
         if error is ErrorCode.NONE:
-            answer = await ShardOffsets(shard).commit(offsets, producer)
+            result = await ShardOffsets(shard).commit(offsets, producer)
         else:
             logger.debug(
                 "transactional_commit_refused partition=%s group=%s transactional_id=%s error=%s",
                 *(shard, offsets.group_id, request.transaction.transactional_id, error.name),
             )
-            answer = OffsetCommitAnswer((_error_of_join(error),) * len(offsets.offsets))
+            result = OffsetCommitResult((_error_of_join(error),) * len(offsets.offsets))
         knows_abortable = request.transaction.knows_abortable
-        return OffsetCommitAnswer(tuple(_told(each, knows_abortable) for each in answer.errors))
+        return OffsetCommitResult(tuple(_told(each, knows_abortable) for each in result.errors))
 
     def _may_be_late(self, request: TransactionOffsetCommitRequest) -> bool:
         shard = self._shard

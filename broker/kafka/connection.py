@@ -236,8 +236,8 @@ class Connection(asyncio.BufferedProtocol):
         """Closes the connection, after a word to a client that speaks another protocol."""
         other = None if self._last_header is not None else recognize(self._frames.refused)
         if other is not None:
-            if other.answer:
-                self._transport.write(other.answer)
+            if other.response:
+                self._transport.write(other.response)
             reason = other.reason
         self.close(reason)
 
@@ -281,9 +281,9 @@ class Connection(asyncio.BufferedProtocol):
 
     def is_idle(self) -> bool:
         """True if no request is being served, or if the client does not read its responses and so waits for none."""
-        return self.is_deaf() or not self._running
+        return self.has_unread_responses() or not self._running
 
-    def is_deaf(self) -> bool:
+    def has_unread_responses(self) -> bool:
         """True if responses wait for the client to read them.
 
         Updates `active_at` if the client has read something since the last check.
@@ -422,7 +422,7 @@ class Connection(asyncio.BufferedProtocol):
             except UnservedVersionError:
                 if key != API_VERSIONS_KEY:
                     raise
-                self._answer_unsupported(correlation_id)
+                self._respond_unsupported(correlation_id)
                 return
             context, position = self._read_header(frame, route)
         if len(frame) > PLAIN_REQUEST_BYTES_MAX and not route.api.bulky:
@@ -468,12 +468,12 @@ class Connection(asyncio.BufferedProtocol):
             self._library = library_of(request, route.version)
         return route.handle(request, context)
 
-    def _answer_unsupported(self, correlation_id: int) -> None:
+    def _respond_unsupported(self, correlation_id: int) -> None:
         """Answers ApiVersions of an unsupported version: in version 0, with the supported versions (KIP-511)."""
         from .handlers.api_versions import unsupported_version
 
         route = find_route(API_VERSIONS_KEY, 0)
-        self._answer(correlation_id, route, (unsupported_version(),))
+        self._respond(correlation_id, route, (unsupported_version(),))
 
     # --- answers ---------------------------------------------------------------------------------------------
 
@@ -481,7 +481,7 @@ class Connection(asyncio.BufferedProtocol):
         """Takes the result of a handler that was called at `begun`: a response, or an awaitable of one."""
         if route.read is None:
             if type(result) is not Deferred:
-                self._answer(correlation_id, route, result)
+                self._respond(correlation_id, route, result)
                 self._broker.request_times[route.api.name].observe(perf_counter() - begun)
                 return
             future, finish, holds_frame = result
@@ -491,7 +491,7 @@ class Connection(asyncio.BufferedProtocol):
             future = asyncio.ensure_future(result)
             finish = partial(encoded_response, route)
         else:
-            self._answer(correlation_id, route, encoded_response(route, result))
+            self._respond(correlation_id, route, encoded_response(route, result))
             self._broker.request_times[route.api.name].observe(perf_counter() - begun)
             return
         slot = Slot(correlation_id, route, size, begun)
@@ -526,10 +526,10 @@ class Connection(asyncio.BufferedProtocol):
         self._pump()
         self._settle()
 
-    def _answer(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
+    def _respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
         if not self._running:
             if parts is not None:
-                self._outbox.add(correlation_id, route.tagged_answer, parts)
+                self._outbox.add(correlation_id, route.tagged_response, parts)
             return
         slot = Slot(correlation_id, route, 0)
         slot.parts = parts
@@ -541,7 +541,7 @@ class Connection(asyncio.BufferedProtocol):
         while running and running[0].done:
             slot = running.popleft()
             if slot.parts is not None:
-                self._outbox.add(slot.correlation_id, slot.route.tagged_answer, slot.parts)
+                self._outbox.add(slot.correlation_id, slot.route.tagged_response, slot.parts)
 
 
 def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:

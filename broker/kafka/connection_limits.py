@@ -2,7 +2,7 @@
 
 Requests hold at most about `queued.max.request.bytes` of memory. Past that limit, the broker stops reading from every
 connection that holds some of it. It makes an exception for one connection at a time, so that some request is completed.
-Responses that clients do not read are counted in `UnsentAnswers`.
+Responses that clients do not read are counted in `UnsentResponses`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.rates import SampledRate
 from ..listeners import KafkaConfig
-from .outbox import UnsentAnswers
+from .outbox import UnsentResponses
 
 logger = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class LimitedConnection(Protocol):
 
     def is_idle(self) -> bool: ...
 
-    def is_deaf(self) -> bool:
+    def has_unread_responses(self) -> bool:
         """True if responses wait for the client to read them."""
 
     def drain(self) -> bool:
@@ -69,7 +69,7 @@ class ConnectionLimits:
         self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
         self._rates = {name: SampledRate() for name in self._rates_max}  # of new connections; "": all listeners
         self._all_closed = asyncio.Event()
-        self._unsent_answers = UnsentAnswers()
+        self._unsent_responses = UnsentResponses()
         self._held_bytes = 0
         self._whole_bytes = 0  # the part held by complete requests
         self._unfinished: dict[LimitedConnection, None] = {}  # with an incomplete request, the oldest first
@@ -79,9 +79,9 @@ class ConnectionLimits:
         self._relief: asyncio.Handle | None = None
         self._is_stopped = False
 
-    def start(self, unsent_answers: UnsentAnswers) -> None:
-        """Begins to close idle connections. `unsent_answers` is shared with the handlers."""
-        self._unsent_answers = unsent_answers
+    def start(self, unsent_responses: UnsentResponses) -> None:
+        """Begins to close idle connections. `unsent_responses` is shared with the handlers."""
+        self._unsent_responses = unsent_responses
         self._schedule_sweep()
 
     def stop(self) -> None:
@@ -140,7 +140,7 @@ class ConnectionLimits:
         """Adds `change` to the number of response bytes that wait for clients to read them."""
         if not change:
             return
-        unsent = self._unsent_answers
+        unsent = self._unsent_responses
         unsent.bytes += change
         if unsent.is_over and self._relief is None:
             self._relief = self._loop.call_soon(self._close_deaf)  # not now: the caller is in the middle of writing
@@ -148,9 +148,9 @@ class ConnectionLimits:
     def _close_deaf(self) -> None:
         """Frees memory held by unread responses: disconnects the clients that have read nothing for longest."""
         self._relief = None
-        deaf = [connection for connection in self.connections if connection.is_deaf()]
+        deaf = [connection for connection in self.connections if connection.has_unread_responses()]
         for connection in sorted(deaf, key=lambda each: each.active_at):
-            if self._unsent_answers.bytes_left:
+            if self._unsent_responses.bytes_left:
                 break
             connection.abort("the client does not read its responses, and memory for them is running out")
 

@@ -26,7 +26,7 @@ from ..security.sasl.plain import PasswordChecker
 from .client_library import BegunTransaction, ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
-from .outbox import UnsentAnswers
+from .outbox import UnsentResponses
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -61,7 +61,7 @@ class BrokerContext:
     authorizer: Authorizer
     quotas: ClientQuotas
     fetch_sessions: FetchSessions = field(default_factory=lambda: fetch_sessions(1000))
-    unsent_answers: UnsentAnswers = field(default_factory=UnsentAnswers)
+    unsent_responses: UnsentResponses = field(default_factory=UnsentResponses)
     topic_descriptions: TopicDescriptions = field(default_factory=TopicDescriptions)
     password_checker: PasswordChecker = field(default_factory=PasswordChecker)
     login_counts: LoginCounts = field(default_factory=LoginCounts)

@@ -66,7 +66,7 @@ class KafkaListener:
     async def serve(self, broker: BrokerContext) -> None:
         """Begins to accept connections. :raises KafkaError: another process has taken a port since `bind`."""
         self.broker = broker
-        self.limits.start(broker.unsent_answers)
+        self.limits.start(broker.unsent_responses)
         for each in self._config.listeners:
             try:
                 for bound in self._sockets[each.name]:

@@ -59,7 +59,7 @@ class Outbox:
             self._transport.write(b"".join(parts))
 
 
-class UnsentAnswers:
+class UnsentResponses:
     """Counts the responses that wait for clients to read them, over all connections of the listener.
 
     The more bytes wait, the fewer records a fetch returns; past the limit it returns at most one batch. If even these

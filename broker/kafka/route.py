@@ -44,7 +44,7 @@ class Route:
     api: Api
     version: int
     flexible: bool  # the request's header has tagged fields (KIP-482)
-    tagged_answer: bool  # the response's header has them too
+    tagged_response: bool  # the response's header has them too
     handle: Callable[..., Any]
     schema: Any = None  # kio's module of the response; None if the handler encodes it
     read: Callable[[Any, int], tuple[Any, int]] | None = None
@@ -68,14 +68,14 @@ def find_route(key: int, version: int) -> Route:
     handle = _handler(api.name)
     flexible: bool = messages.request_class(api.name, version).__flexible__  # type: ignore[attr-defined]
     # Clients send ApiVersions before they know the broker's versions: its response has the oldest header (KIP-511).
-    tagged_answer = flexible and key != API_VERSIONS_KEY
+    tagged_response = flexible and key != API_VERSIONS_KEY
     if api.by_hand:
-        return Route(api, version, flexible, tagged_answer, handle)
+        return Route(api, version, flexible, tagged_response, handle)
     return Route(
         api,
         version,
         flexible,
-        tagged_answer,
+        tagged_response,
         handle,
         messages.response_schema(api.name, version),
         messages.request_reader(api.name, version),

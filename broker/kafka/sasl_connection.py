@@ -16,7 +16,7 @@ from ...proto.errors import ErrorCode
 from ...proto.kafka_types import UnservedVersionError
 from ..security.identity import ClientIdentity
 from ..security.login_state import LoginState, LoginStep
-from ..security.sasl.exchange import Answer, Exchange, Login, LoginError, LoginPostponedError
+from ..security.sasl.exchange import Exchange, Login, LoginError, LoginPostponedError, Response
 from .connection import HEADER, Connection, Slot, read_client_id
 from .framing import FrameReader
 from .handlers import api_versions, sasl_authenticate, sasl_handshake
@@ -42,7 +42,7 @@ def _never(*_: object) -> Never:
     raise AssertionError("a bare token has no handler")
 
 
-_BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_answer=False, handle=_never)
+_BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_response=False, handle=_never)
 """For tokens without a request around them. Their answers have no header either."""
 
 
@@ -156,12 +156,12 @@ class SaslConnection(Connection):
         except UnservedVersionError:
             if key != API_VERSIONS_KEY or step is LoginStep.REFUSE:
                 raise
-            self._answer_unsupported(correlation_id)
+            self._respond_unsupported(correlation_id)
             return
         begun = perf_counter()
-        self._take(correlation_id, route, self._answer_login(step, route, frame), len(frame), begun)
+        self._take(correlation_id, route, self._respond_to_login(step, route, frame), len(frame), begun)
 
-    def _answer_login(self, step: LoginStep, route: Route, frame: bytearray) -> bytes | Awaitable[bytes]:
+    def _respond_to_login(self, step: LoginStep, route: Route, frame: bytearray) -> bytes | Awaitable[bytes]:
         """The encoded response, or an awaitable of it."""
         if step is LoginStep.TAKE_TOKEN:
             return self._take_token(read_client_id(frame, route)[1].byte_string(), route.version)
@@ -198,27 +198,29 @@ class SaslConnection(Connection):
     def _take_token(self, token: bytes, version: int) -> bytes | Awaitable[bytes]:
         assert self._exchange is not None
         try:
-            answer = self._exchange.take(token)
-            return self._accept(answer, version) if isinstance(answer, Answer) else self._wait_for(answer, version)
+            response = self._exchange.take(token)
+            return (
+                self._accept(response, version) if isinstance(response, Response) else self._wait_for(response, version)
+            )
         except LoginError as error:
             return self._refuse_token(error, version)
 
-    async def _wait_for(self, answer: Awaitable[Answer], version: int) -> bytes:
+    async def _wait_for(self, response: Awaitable[Response], version: int) -> bytes:
         try:
-            return self._accept(await answer, version)
+            return self._accept(await response, version)
         except LoginPostponedError as error:  # clients connect again
             self.close(f"login postponed: {error}")
             return b""
         except LoginError as error:
             return await self._refuse_token(error, version)
 
-    def _accept(self, answer: Answer, version: int) -> bytes:
+    def _accept(self, response: Response, version: int) -> bytes:
         """:raises LoginError: the login has failed"""
-        if answer.refusal is not None:
+        if response.refusal is not None:
             # kafkajs does not read the token: it would take itself for logged in, and connect again and again.
-            raise answer.refusal
-        lifetime_ms = 0 if answer.login is None else self._logged_in(answer.login)
-        return sasl_authenticate.encode_response(version, ErrorCode.NONE, None, answer.token, lifetime_ms)
+            raise response.refusal
+        lifetime_ms = 0 if response.login is None else self._logged_in(response.login)
+        return sasl_authenticate.encode_response(version, ErrorCode.NONE, None, response.token, lifetime_ms)
 
     def _refuse_token(self, error: LoginError, version: int) -> Awaitable[bytes]:
         # No word about the user or the cause: it would help those who guess names and passwords.
@@ -233,10 +235,10 @@ class SaslConnection(Connection):
         assert self._exchange is not None
         try:
             taken = self._exchange.take(token)
-            answer = taken if isinstance(taken, Answer) else await taken
-            if answer.login is not None:
-                self._logged_in(answer.login)
-            return answer.token
+            response = taken if isinstance(taken, Response) else await taken
+            if response.login is not None:
+                self._logged_in(response.login)
+            return response.token
         except LoginError as error:
             await self._refuse(None, str(error))
             return None

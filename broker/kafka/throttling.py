@@ -50,10 +50,10 @@ def metered(connection: Throttled, route: Route, context: RequestContext, size: 
         return meter.answered(result)
     if not inspect.isawaitable(result):
         return meter.encoded(result)
-    answer = asyncio.ensure_future(meter.wait_for(result))
+    response = asyncio.ensure_future(meter.wait_for(result))
     if isinstance(result, Coroutine):
-        answer.add_done_callback(lambda _: result.close())  # if the client leaves at once, it has not begun
-    return answer
+        response.add_done_callback(lambda _: result.close())  # if the client leaves at once, it has not begun
+    return response
 
 
 class _Meter:

@@ -14,7 +14,7 @@ _ADVICE: Final = "this port is for Kafka clients; Klamm's own clients and comman
 class WrongProtocol(NamedTuple):
     """What a client speaks: the answer that ends its attempt, and the reason for the broker's log."""
 
-    answer: bytes
+    response: bytes
     reason: str
 
 

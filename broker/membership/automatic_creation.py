@@ -24,7 +24,7 @@ class AutomaticCreation:
 
     def __init__(self) -> None:
         self._under_way: dict[str, asyncio.Task[None]] = {}
-        self._controllers_answer = True
+        self._controllers_response = True
 
     async def create(self, names: Sequence[str], submit: Submit, *, wait: bool) -> None:
         """Starts to create the topics. With `wait`, returns when they exist or creating them takes too long."""
@@ -33,13 +33,13 @@ class AutomaticCreation:
             task = asyncio.create_task(self._create(new, submit), name="create-missing-topics")
             self._under_way.update(dict.fromkeys(new, task))
         tasks = {self._under_way[name] for name in names if name in self._under_way}
-        if tasks and wait and self._controllers_answer:
+        if tasks and wait and self._controllers_response:
             _, late = await asyncio.wait(tasks, timeout=WAIT_SECONDS_MAX)
-            self._controllers_answer = self._controllers_answer and not late
+            self._controllers_response = self._controllers_response and not late
 
     async def _create(self, names: Sequence[str], submit: Submit) -> None:
         try:
-            self._controllers_answer = await submit(names)
+            self._controllers_response = await submit(names)
         finally:
             for name in names:
                 del self._under_way[name]

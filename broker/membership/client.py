@@ -208,12 +208,12 @@ class ControllerClient:
         probes = [asyncio.create_task(_probe(link, PROBE_TIMEOUT_MS)) for link in self._links.values()]
         try:
             for probe in asyncio.as_completed(probes):
-                answer = await probe
-                if answer is None or not answer.cluster_id:
+                response = await probe
+                if response is None or not response.cluster_id:
                     continue
-                if expected in ("", answer.cluster_id):
-                    return answer.cluster_id
-                other = answer.cluster_id
+                if expected in ("", response.cluster_id):
+                    return response.cluster_id
+                other = response.cluster_id
             return other
         finally:
             for task in probes:
@@ -337,15 +337,15 @@ class ControllerClient:
                 if not done:
                     break
                 for probe in done:
-                    answer = probe.result()
-                    if answer is None:
+                    response = probe.result()
+                    if response is None:
                         continue
-                    self.learn((node.host, node.port) for node in answer.nodes)
-                    if not answer.ready or answer.active_controller_id != answer.controller_id:
+                    self.learn((node.host, node.port) for node in response.nodes)
+                    if not response.ready or response.active_controller_id != response.controller_id:
                         continue
-                    if best is None or answer.controller_epoch > best.controller_epoch:
+                    if best is None or response.controller_epoch > best.controller_epoch:
                         best = ActiveController(
-                            NodeId(answer.controller_id), ControllerEpoch(answer.controller_epoch), probes[probe]
+                            NodeId(response.controller_id), ControllerEpoch(response.controller_epoch), probes[probe]
                         )
                 if best is not None and best.controller_epoch > self._epoch_seen:
                     break
@@ -356,10 +356,10 @@ class ControllerClient:
 
     async def _ask(self, link: ControllerLink, timeout_ms: int) -> DescribeQuorumResponse | None:
         """The answer of a controller, or None if there is none, or if it belongs to another cluster."""
-        answer = await _probe(link, timeout_ms)
-        if answer is None or not (answer.cluster_id and self.cluster_id_expected):
-            return answer
-        return answer if answer.cluster_id == self.cluster_id_expected else None
+        response = await _probe(link, timeout_ms)
+        if response is None or not (response.cluster_id and self.cluster_id_expected):
+            return response
+        return response if response.cluster_id == self.cluster_id_expected else None
 
     def learn(self, addresses: Iterable[tuple[str, int]]) -> None:
         """Notes where controllers are, so that this broker finds them when the active one is gone."""

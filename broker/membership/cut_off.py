@@ -34,9 +34,9 @@ logger = logging.getLogger(__name__)
 SILENT_S_MAX: Final = 10.0
 """Longer than an election of the active controller."""
 LOOK_S: Final = 2.0
-ANSWER_S_MAX: Final = 2.0
+RESPONSE_S_MAX: Final = 2.0
 ASKED_MAX: Final = 9
-_NO_ANSWER: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+_NO_RESPONSE: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
 
 
 class CutOffWatch:
@@ -72,15 +72,15 @@ class CutOffWatch:
             if broker_id != self._broker_id and broker.active and broker.endpoint_for_brokers is not None
         ]
         asked = random.sample(others, min(len(others), ASKED_MAX))
-        answers = [each for each in await asyncio.gather(*map(self._hears_controller, asked)) if each is not None]
-        return any(answers) or 2 * len(answers) < len(asked)
+        responses = [each for each in await asyncio.gather(*map(self._hears_controller, asked)) if each is not None]
+        return any(responses) or 2 * len(responses) < len(asked)
 
     async def _hears_controller(self, other: Endpoint) -> bool | None:
         """None if it does not answer. Brokers of older versions do not say, which counts as False."""
         async with replica_channel(str(other), self._network) as channel:
             stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
             try:
-                response = await stub.HighWatermarks(HighWatermarksRequest(), timeout=ANSWER_S_MAX)
+                response = await stub.HighWatermarks(HighWatermarksRequest(), timeout=RESPONSE_S_MAX)
             except grpc.aio.AioRpcError as error:
-                return None if error.code() in _NO_ANSWER else False
+                return None if error.code() in _NO_RESPONSE else False
         return bool(response.hears_controller)

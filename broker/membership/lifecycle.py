@@ -28,7 +28,7 @@ import grpc.aio
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import CommandResponse
-from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatAnswer
+from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, KafkaTimeoutError, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from .client import ActiveController, ControllerClient, ControllerReplacedError, end, jittered
@@ -50,7 +50,7 @@ AMEND_PAUSE_MS: Final = 500
 AMEND_PAUSE_MS_MAX: Final = 60_000
 REGISTER_AGAIN: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
-BrokerSessionCall = grpc.aio.StreamStreamCall[BrokerHeartbeat, BrokerHeartbeatAnswer]
+BrokerSessionCall = grpc.aio.StreamStreamCall[BrokerHeartbeat, BrokerHeartbeatResponse]
 
 
 class BrokerState(Enum):
@@ -94,7 +94,7 @@ class BrokerLifecycle:
         self._clock = clock
         self._interval_ms = heartbeat_interval_ms
         # Needed because a controller that hangs sends no answers, but does not close the stream either.
-        self._answer_timeout_ms = 2 * heartbeat_interval_ms + 250
+        self._response_timeout_ms = 2 * heartbeat_interval_ms + 250
         self._on_fatal = on_fatal
         self._registration_timeout_ms = registration_timeout_ms
         self._duplicate_timeout_ms = duplicate_timeout_ms
@@ -138,13 +138,13 @@ class BrokerLifecycle:
         it in time, because the default session time-out is longer than the wait for an answer.
         """
         answered_ms = self._answered_ms
-        return answered_ms is not None and self._clock.monotonic_ms() - answered_ms <= self._answer_timeout_ms
+        return answered_ms is not None and self._clock.monotonic_ms() - answered_ms <= self._response_timeout_ms
 
     @property
     def silent_s(self) -> float:
         """For how many seconds no active controller has answered. 0 while heartbeats are answered in time."""
         silent_s = asyncio.get_running_loop().time() - self._heard_s
-        return silent_s if silent_s * 1000 > self._answer_timeout_ms else 0.0
+        return silent_s if silent_s * 1000 > self._response_timeout_ms else 0.0
 
     async def start(
         self,
@@ -285,19 +285,19 @@ class BrokerLifecycle:
         sender = asyncio.create_task(self._send(call, epoch))
         try:
             while True:
-                answer = await self._next_answer(active, call)
-                if answer is None:
+                response = await self._next_response(active, call)
+                if response is None:
                     return ErrorCode.NONE
                 self._heard_s = asyncio.get_running_loop().time()
-                self._keep_within(answer.session_timeout_ms)
-                code = ErrorCode.of(answer.error_code)
+                self._keep_within(response.session_timeout_ms)
+                code = ErrorCode.of(response.error_code)
                 if code is not ErrorCode.NONE:
                     logger.info("heartbeat_refused broker=%d epoch=%d error=%s", self._id(), epoch, code.name)
                     return code
-                self._client.learn((node.host, node.port) for node in answer.controllers)
-                self.full_brokers = frozenset(map(BrokerId, answer.full_brokers))
-                self._answered_ms = None if answer.is_fenced else self._clock.monotonic_ms()
-                if answer.should_shut_down and self._state is BrokerState.PENDING_CONTROLLED_SHUTDOWN:
+                self._client.learn((node.host, node.port) for node in response.controllers)
+                self.full_brokers = frozenset(map(BrokerId, response.full_brokers))
+                self._answered_ms = None if response.is_fenced else self._clock.monotonic_ms()
+                if response.should_shut_down and self._state is BrokerState.PENDING_CONTROLLED_SHUTDOWN:
                     self._enter(BrokerState.SHUTTING_DOWN)
         finally:
             self._answered_ms = None  # the controllers may fence a broker soon after its stream broke
@@ -316,16 +316,16 @@ class BrokerLifecycle:
                 session_timeout_ms,
             )
             self._interval_ms = longest_ms
-            self._answer_timeout_ms = min(self._answer_timeout_ms, session_timeout_ms // 2)
+            self._response_timeout_ms = min(self._response_timeout_ms, session_timeout_ms // 2)
             self._wake.set()
         if session_timeout_ms > 0:  # after that time, other brokers may lead
-            self._answer_timeout_ms = min(self._answer_timeout_ms, session_timeout_ms)
+            self._response_timeout_ms = min(self._response_timeout_ms, session_timeout_ms)
 
-    async def _next_answer(self, active: ActiveController, call: BrokerSessionCall) -> BrokerHeartbeatAnswer | None:
+    async def _next_response(self, active: ActiveController, call: BrokerSessionCall) -> BrokerHeartbeatResponse | None:
         """Waits for the next answer, however long it takes. Returns None if the stream ended."""
         read = asyncio.ensure_future(_read(call))
         try:
-            while not (await asyncio.wait({read}, timeout=self._answer_timeout_ms / 1000))[0]:
+            while not (await asyncio.wait({read}, timeout=self._response_timeout_ms / 1000))[0]:
                 self._client.suspect(active)
             return await read
         finally:
@@ -422,6 +422,6 @@ class BrokerLifecycle:
         return True
 
 
-async def _read(call: BrokerSessionCall) -> BrokerHeartbeatAnswer | None:
-    answer = await call.read()
-    return answer if isinstance(answer, BrokerHeartbeatAnswer) else None
+async def _read(call: BrokerSessionCall) -> BrokerHeartbeatResponse | None:
+    response = await call.read()
+    return response if isinstance(response, BrokerHeartbeatResponse) else None

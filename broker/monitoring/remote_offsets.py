@@ -23,7 +23,7 @@ from ...proto.transport.node_network import NodeNetwork
 
 logger = logging.getLogger(__name__)
 
-ANSWER_SECONDS_MAX: Final = 5.0
+RESPONSE_SECONDS_MAX: Final = 5.0
 
 
 class RemoteOffsets:
@@ -76,7 +76,7 @@ class RemoteOffsets:
         async with replica_channel(str(endpoint), self._network) as channel:
             stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
             try:
-                response = await stub.HighWatermarks(request, timeout=ANSWER_SECONDS_MAX)
+                response = await stub.HighWatermarks(request, timeout=RESPONSE_SECONDS_MAX)
             except grpc.aio.AioRpcError as error:
                 logger.debug("high_watermarks_unknown leader=%d error=%s", leader, error.code().name)
                 return {}

@@ -59,7 +59,7 @@ class Reader:
         if admit is not None:
             await admit()
         outcomes = self.read(fetch)
-        news = self.wait_for_news(fetch, outcomes)
+        news = self.wait_for_records(fetch, outcomes)
         if news is None:
             return outcomes
         del outcomes  # free their memory while this waits: they are read again later
@@ -68,7 +68,7 @@ class Reader:
             await admit()
         return self.read(fetch)
 
-    def wait_for_news(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
+    def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """None if `outcomes` can be sent at once. Otherwise a future that is done when it is time to read again."""
         size_bytes = sum([len(outcome.records) for outcome in outcomes])
         if (

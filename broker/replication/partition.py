@@ -30,7 +30,7 @@ from ..log.log_config import LogConfig
 from ..log.partition_log import PartitionLog
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
 from .purgatory import FetchQueue
-from .rules.follower import Action, AppendRecords, LeaderAnswer, StartOverAt, TruncateTo, decide
+from .rules.follower import Action, AppendRecords, LeaderResponse, StartOverAt, TruncateTo, decide
 from .rules.leader import LeaderState
 from .rules.offsets import check_order, follower_high_watermark
 from .traffic import TopicTraffic
@@ -400,7 +400,7 @@ class Partition:
 
     # --- the follower's side ---------------------------------------------------------------------------------
 
-    def apply_leader_answer(self, data: ReplicaPartitionData, records: bytes | None = None) -> Action:
+    def apply_leader_response(self, data: ReplicaPartitionData, records: bytes | None = None) -> Action:
         """Lets the follower's core decide about the leader's answer, carries out the action, and returns it.
 
         Callers that have read the `records` of `data` pass them, because protobuf copies them each time.
@@ -411,33 +411,33 @@ class Partition:
         invariant(self.leader is None, "a leader was handed another leader's records")
         if records is None:
             records = data.records
-        answer = _answer_of(data, has_records=bool(records))
-        action = decide(LeaderEpoch(-1) if self.leader_epoch is None else self.leader_epoch, self.log, answer)
+        response = _response_of(data, has_records=bool(records))
+        action = decide(LeaderEpoch(-1) if self.leader_epoch is None else self.leader_epoch, self.log, response)
         if isinstance(action, AppendRecords):
-            self._append(data, records, answer)
+            self._append(data, records, response)
         elif isinstance(action, TruncateTo):
             # An electable replica holds every committed record, so it must never truncate one, and compaction here has
             # not relied on the records that are now truncated. It may be elected before it has copied the log again, so
             # it keeps the rest.
             if self.electable or self.log.is_whole_below(action.offset):
-                if action.offset == answer.log_start_offset:
+                if action.offset == response.log_start_offset:
                     self._hide_below(action.offset)
                 self._truncate_to(action.offset)
-                is_lost = self.log.epoch_cache.latest_epoch is None and answer.log_start_offset < action.offset
+                is_lost = self.log.epoch_cache.latest_epoch is None and response.log_start_offset < action.offset
                 if is_lost and not self.electable:  # the deleted records may have diverged from the leader's
-                    self._start_over(answer.log_start_offset)
+                    self._start_over(response.log_start_offset)
             else:  # compaction removed records, which the leader still has, in favour of some that are truncated now
-                self._start_over(answer.log_start_offset)
-            self._note_epoch(answer.leader_epoch)
+                self._start_over(response.log_start_offset)
+            self._note_epoch(response.leader_epoch)
         elif isinstance(action, StartOverAt):
-            self._start_over(action.offset if self.electable else answer.log_start_offset)
-            self._note_epoch(answer.leader_epoch)
+            self._start_over(action.offset if self.electable else response.log_start_offset)
+            self._note_epoch(response.leader_epoch)
         check_order(self.log.log_start_offset, self._high_watermark, self.log.log_end_offset)
         return action
 
-    def _append(self, data: ReplicaPartitionData, records: bytes, answer: LeaderAnswer) -> None:
+    def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse) -> None:
         log = self.log
-        if answer.has_records:
+        if response.has_records:
             disk = self.host.disk_gauge
             if disk.free_bytes - len(records) < disk.copy_floor:
                 self._check_space(disk)
@@ -449,8 +449,8 @@ class Partition:
                     now_ms=now_ms,
                     gaps=data.offset_gaps,
                     # The leader's own value is better than its high watermark: each change of this is written to disk.
-                    cleaned_by=data.cleaned_by or answer.high_watermark,
-                    cleaned_by_epoch=LeaderEpoch(data.cleaned_by_epoch) if data.cleaned_by else answer.leader_epoch,
+                    cleaned_by=data.cleaned_by or response.high_watermark,
+                    cleaned_by_epoch=LeaderEpoch(data.cleaned_by_epoch) if data.cleaned_by else response.leader_epoch,
                 )
             except KafkaStorageError:
                 self._keep_high_watermark_within()  # an empty log may have moved its start offset for the first batch
@@ -461,17 +461,17 @@ class Partition:
             if log.owes_flush:
                 self.host.flush_first(self)
         else:
-            self._note_epoch(answer.leader_epoch)
+            self._note_epoch(response.leader_epoch)
         before = self._high_watermark
-        self._high_watermark = follower_high_watermark(before, answer.high_watermark, log.log_end_offset)
+        self._high_watermark = follower_high_watermark(before, response.high_watermark, log.log_end_offset)
         if self._high_watermark > before:
             if self._follower_fetches is not None:
                 self._follower_fetches.finish_all()
             if self._follower_stable_fetches is not None:
                 committed = ((self._high_watermark, SURELY_ENOUGH_BYTES),)
                 self._follower_stable_fetches.advance(self._high_watermark, self.last_stable_offset, committed)
-        if answer.log_start_offset > log.log_start_offset:
-            log.advance_log_start_to(min(answer.log_start_offset, self._high_watermark))
+        if response.log_start_offset > log.log_start_offset:
+            log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
 
     def _check_space(self, disk: DiskGauge) -> None:
         try:
@@ -548,11 +548,11 @@ class Partition:
         self._high_watermark = min(max(self._high_watermark, self.log.log_start_offset), self.log.log_end_offset)
 
 
-def _answer_of(data: ReplicaPartitionData, *, has_records: bool) -> LeaderAnswer:
+def _response_of(data: ReplicaPartitionData, *, has_records: bool) -> LeaderResponse:
     diverging = None
     if data.HasField("diverging_epoch"):
         diverging = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset))
-    return LeaderAnswer(
+    return LeaderResponse(
         leader_epoch=LeaderEpoch(data.leader_epoch),
         fetch_offset=Offset(data.fetch_offset),
         error=ErrorCode.of(data.error_code),

@@ -264,7 +264,7 @@ class Appender:
             return ErrorCode.NONE
         writer = TransactionWriter(transaction, producer_id, producer_epoch)
         try:
-            error = await self._joins.join(leader.guards, topic_partition, topic_id, writer, 0).answer
+            error = await self._joins.join(leader.guards, topic_partition, topic_id, writer, 0).response
         except KafkaError as refused:
             return refused.error_code
         if error is not ErrorCode.NONE or leader.guards.is_joined(producer_id, producer_epoch):

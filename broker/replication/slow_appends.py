@@ -174,10 +174,10 @@ class SlowAppend:
         topic_partition = TopicPartition(request.topic, request.partition)
         topic_id, first_sequence = request.topic_id or self._topic_id, unjoined.header.base_sequence
         join = joins.join(unjoined.guards, topic_partition, topic_id, whole.writer, first_sequence)
-        await asyncio.wait((join.answer, whole.future), return_when=asyncio.FIRST_COMPLETED)
-        if not join.answer.done() and whole.acks:
+        await asyncio.wait((join.response, whole.future), return_when=asyncio.FIRST_COMPLETED)
+        if not join.response.done() and whole.acks:
             return False  # the client has disconnected
-        error = await join.answer
+        error = await join.response
         if error is ErrorCode.NONE:
             self._guard = join.guard
             return True

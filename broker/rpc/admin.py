@@ -42,8 +42,8 @@ def passed_on(name: str, response: Callable[..., Any]) -> Any:
     """Makes a method that submits the command in its request. `name` is its field in Command and CommandResponse."""
 
     async def call(self: AdminCalls, request: Any, context: Context) -> Any:
-        answer = await self._submit(Command(**{name: request.command}), request, context)
-        return response(result=getattr(answer, name))
+        result = await self._submit(Command(**{name: request.command}), request, context)
+        return response(result=getattr(result, name))
 
     return call
 

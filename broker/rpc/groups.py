@@ -30,8 +30,8 @@ from ..groups.group_request import (
     JoinRequest,
     LeaveRequest,
     LeavingMember,
-    OffsetCommitAnswer,
     OffsetCommitRequest,
+    OffsetCommitResult,
     OffsetFetchRequest,
     OffsetToCommit,
     SyncRequest,
@@ -75,11 +75,11 @@ def _offset_commit(request: broker_pb2.OffsetCommitRequest) -> OffsetCommitReque
     )
 
 
-def _committed(request: broker_pb2.OffsetCommitRequest, answer: OffsetCommitAnswer) -> broker_pb2.OffsetCommitResponse:
+def _committed(request: broker_pb2.OffsetCommitRequest, result: OffsetCommitResult) -> broker_pb2.OffsetCommitResponse:
     return broker_pb2.OffsetCommitResponse(
         partitions=[
             broker_pb2.CommittedPartition(topic=offset.topic, partition=offset.partition, error_code=error)
-            for offset, error in zip(request.offsets, answer.errors, strict=True)
+            for offset, error in zip(request.offsets, result.errors, strict=True)
         ]
     )
 
@@ -126,7 +126,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
 
     async def JoinGroup(self, request: broker_pb2.JoinGroupRequest, context: Context) -> broker_pb2.JoinGroupResponse:
         await check_count(context, request.protocols, PROTOCOLS_PER_REQUEST_MAX, "protocols")
-        answer = await self._parts.seen_by(context).groups.join(
+        result = await self._parts.seen_by(context).groups.join(
             JoinRequest(
                 group_id=request.group_id,
                 member_id=request.member_id,
@@ -143,27 +143,27 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             )
         )
         return broker_pb2.JoinGroupResponse(
-            error_code=answer.error,
-            error_message=answer.error.message,
-            generation_id=answer.generation_id,
-            protocol_type=answer.protocol_type or "",
-            protocol_name=answer.protocol_name or "",
-            leader=answer.leader,
-            skip_assignment=answer.skip_assignment,
-            member_id=answer.member_id,
+            error_code=result.error,
+            error_message=result.error.message,
+            generation_id=result.generation_id,
+            protocol_type=result.protocol_type or "",
+            protocol_name=result.protocol_name or "",
+            leader=result.leader,
+            skip_assignment=result.skip_assignment,
+            member_id=result.member_id,
             members=[
                 broker_pb2.JoinedMember(
                     member_id=member.member_id,
                     group_instance_id=member.group_instance_id or "",
                     metadata=member.metadata,
                 )
-                for member in answer.members
+                for member in result.members
             ],
         )
 
     async def SyncGroup(self, request: broker_pb2.SyncGroupRequest, context: Context) -> broker_pb2.SyncGroupResponse:
         await check_count(context, request.assignments, MEMBERS_PER_REQUEST_MAX, "assignments")
-        answer = await self._parts.seen_by(context).groups.sync(
+        result = await self._parts.seen_by(context).groups.sync(
             SyncRequest(
                 group_id=request.group_id,
                 generation_id=request.generation_id,
@@ -175,11 +175,11 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             )
         )
         return broker_pb2.SyncGroupResponse(
-            error_code=answer.error,
-            error_message=answer.error.message,
-            protocol_type=answer.protocol_type or "",
-            protocol_name=answer.protocol_name or "",
-            assignment=answer.assignment,
+            error_code=result.error,
+            error_message=result.error.message,
+            protocol_type=result.protocol_type or "",
+            protocol_name=result.protocol_name or "",
+            assignment=result.assignment,
         )
 
     async def Heartbeat(self, request: broker_pb2.HeartbeatRequest, context: Context) -> broker_pb2.HeartbeatResponse:
@@ -198,14 +198,14 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             LeavingMember(member.member_id, _one(member.group_instance_id), _one(member.reason))
             for member in request.members
         )
-        answer = await self._parts.seen_by(context).groups.leave(LeaveRequest(request.group_id, members))
+        result = await self._parts.seen_by(context).groups.leave(LeaveRequest(request.group_id, members))
         return broker_pb2.LeaveGroupResponse(
-            error_code=answer.error,
+            error_code=result.error,
             members=[
                 broker_pb2.LeftMember(
                     member_id=member.member_id, group_instance_id=member.group_instance_id or "", error_code=error
                 )
-                for member, error in answer.members
+                for member, error in result.members
             ],
         )
 
@@ -222,7 +222,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     ) -> broker_pb2.OffsetCommitResponse:
         """The broker adds the group to the transaction, as in version 2 of Kafka's protocol for transactions."""
         await check_count(context, request.offsets.offsets, OFFSETS_PER_REQUEST_MAX, "offsets")
-        answer = await self._parts.seen_by(context).groups.commit_transaction_offsets(
+        result = await self._parts.seen_by(context).groups.commit_transaction_offsets(
             TransactionOffsetCommitRequest(
                 transaction=ProducerTransaction(request.transactional_id),
                 producer_id=ProducerId(request.producer_id),
@@ -230,7 +230,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
                 offsets=_offset_commit(request.offsets),
             )
         )
-        return _committed(request.offsets, answer)
+        return _committed(request.offsets, result)
 
     async def OffsetFetch(
         self, request: broker_pb2.OffsetFetchRequest, context: Context
@@ -239,11 +239,11 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         partitions = (
             None if request.all_partitions else tuple((each.topic, each.partition) for each in request.partitions)
         )
-        answer = await self._parts.seen_by(context).groups.fetch_offsets(
+        result = await self._parts.seen_by(context).groups.fetch_offsets(
             OffsetFetchRequest(request.group_id, partitions, require_stable=request.require_stable)
         )
         return broker_pb2.OffsetFetchResponse(
-            error_code=answer.error,
+            error_code=result.error,
             partitions=[
                 broker_pb2.FetchedOffset(
                     topic=each.topic,
@@ -253,7 +253,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
                     leader_epoch=NONE_ID if each.leader_epoch is None else each.leader_epoch,
                     metadata=each.metadata,
                 )
-                for each in answer.offsets
+                for each in result.offsets
             ],
         )
 
@@ -262,10 +262,10 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     ) -> broker_pb2.OffsetDeleteResponse:
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
         partitions = [(each.topic, each.partition) for each in request.partitions]
-        answer = await self._parts.seen_by(context).groups.delete_offsets(request.group_id, partitions)
-        errors = answer.errors or (answer.error,) * len(partitions)
+        result = await self._parts.seen_by(context).groups.delete_offsets(request.group_id, partitions)
+        errors = result.errors or (result.error,) * len(partitions)
         return broker_pb2.OffsetDeleteResponse(
-            error_code=answer.error,
+            error_code=result.error,
             partitions=[
                 broker_pb2.CommittedPartition(topic=topic, partition=number, error_code=error)
                 for (topic, number), error in zip(partitions, errors, strict=True)

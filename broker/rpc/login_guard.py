@@ -26,9 +26,9 @@ CALLS_PER_USER_MAX: Final = CLIENT_CALLS_MAX // 4
 """Under way at the same time. One user cannot keep the others out."""
 CALLS_PER_STRANGER_MAX: Final = 200
 """The same for logins and health checks from one address."""
-_ANSWER_SECONDS_MAX: Final = 30.0
+_RESPONSE_SECONDS_MAX: Final = 30.0
 """How long a stream may go on after its login, to answer what was read before."""
-OVERDUE_SECONDS: Final = _ANSWER_SECONDS_MAX + 10
+OVERDUE_SECONDS: Final = _RESPONSE_SECONDS_MAX + 10
 """So long after its login, a call can only be open because its client sends no request, or takes no response."""
 _LOOK_SECONDS: Final = 5.0
 _HAS_ENDED: Final = "the login has ended: log in again"
@@ -74,11 +74,11 @@ class LoginGuard(grpc.aio.ServerInterceptor):
 
     def _guarded(self, handler: Any) -> grpc.RpcMethodHandler[Any, Any]:
         asks = "stream" if handler.request_streaming else "unary"
-        answers = "stream" if handler.response_streaming else "unary"
-        behaviour = getattr(handler, f"{asks}_{answers}")
+        results = "stream" if handler.response_streaming else "unary"
+        behaviour = getattr(handler, f"{asks}_{results}")
         guard = self._stream if inspect.isasyncgenfunction(behaviour) else self._call
         # Every request is served as a stream: see `read_single`.
-        make = getattr(grpc, f"stream_{answers}_rpc_method_handler")
+        make = getattr(grpc, f"stream_{results}_rpc_method_handler")
         guarded: grpc.RpcMethodHandler[Any, Any] = make(
             guard(behaviour, is_single=asks == "unary"), handler.request_deserializer, handler.response_serializer
         )
@@ -164,7 +164,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
                 requests = await read_single(context)
             elif call is not None:
                 requests = _fail_at(call.ends_s, call.has_ended, requests)
-            last_s = None if call is None else call.ends_s + (0 if is_single else _ANSWER_SECONDS_MAX)
+            last_s = None if call is None else call.ends_s + (0 if is_single else _RESPONSE_SECONDS_MAX)
             try:
                 async with aclosing(behaviour(requests, context)) as responses:
                     # No time-out around `yield`, where gRPC sends: if that is cancelled, the client never hears of it.

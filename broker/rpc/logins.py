@@ -32,7 +32,7 @@ from ..security.login_counts import LoginCounts
 from ..security.login_token import LIFETIME_MS_MAX, LoginTokens
 from ..security.sasl.config import SaslConfig
 from ..security.sasl.credentials import Credentials
-from ..security.sasl.exchange import Answer, Exchange, LoginError, LoginPostponedError
+from ..security.sasl.exchange import Exchange, LoginError, LoginPostponedError, Response
 from ..security.sasl.mechanisms import OAUTHBEARER, Mechanisms
 from ..security.sasl.plain import PasswordChecker
 from .errors import Context, abort
@@ -162,22 +162,22 @@ class GrpcLogins:
     ) -> broker_pb2.LoginResponse:
         """:raises LoginError: the client is not who it says."""
         taken = begun.exchange.take(auth_bytes)
-        answer = taken if isinstance(taken, Answer) else await taken
-        if answer.refusal is not None:
-            raise answer.refusal
-        if answer.login is None:
-            return broker_pb2.LoginResponse(auth_bytes=answer.token, exchange_id=self._keep(begun))
-        limits = (settings.lifetimes_ms.get(begun.mechanism), answer.login.lifetime_ms, LIFETIME_MS_MAX)
+        result = taken if isinstance(taken, Response) else await taken
+        if result.refusal is not None:
+            raise result.refusal
+        if result.login is None:
+            return broker_pb2.LoginResponse(auth_bytes=result.token, exchange_id=self._keep(begun))
+        limits = (settings.lifetimes_ms.get(begun.mechanism), result.login.lifetime_ms, LIFETIME_MS_MAX)
         lifetime_ms = min(limit for limit in limits if limit)
         expires_ms = self._clock.wall_ms() + lifetime_ms
         if not await self._secret.ensure():  # the client has done nothing wrong, and must not give up
             await end_call(
                 context, grpc.StatusCode.UNAVAILABLE, "nobody can log in until the controllers answer; try again"
             )
-        token = self._tokens.issue(answer.login.user, expires_ms, of_provider=begun.mechanism == OAUTHBEARER)
+        token = self._tokens.issue(result.login.user, expires_ms, of_provider=begun.mechanism == OAUTHBEARER)
         self.counts.successful[GRPC_LISTENER] += 1
         self._on_login(context.peer())
-        return broker_pb2.LoginResponse(auth_bytes=answer.token, token=token, lifetime_ms=lifetime_ms)
+        return broker_pb2.LoginResponse(auth_bytes=result.token, token=token, lifetime_ms=lifetime_ms)
 
     def _keep(self, begun: _Begun) -> str:
         """Returns the id by which the client continues this login."""

@@ -26,14 +26,14 @@ class MetadataDescriptions:
     async def describe(self, image: MetadataImage, names: Iterable[str] | None) -> broker_pb2.MetadataResponse:
         """Describes the unfenced brokers and the topics in `names`, or all topics if that is None."""
         self._take(image)
-        answer = describe_brokers(image)
+        result = describe_brokers(image)
         time_slice = TimeSlice()
         for name in sorted(image.topics) if names is None else names:
             topic = image.topics.get(name)
-            answer.topics.append(describe_missing_topic(name) if topic is None else self._topic(image, topic))
+            result.topics.append(describe_missing_topic(name) if topic is None else self._topic(image, topic))
             if await time_slice.pause():
                 self._take(image)  # another call may have used a newer image since
-        return answer
+        return result
 
     def _take(self, image: MetadataImage) -> None:
         """Clears the cache if other brokers are alive, which changes the offline replicas. Drops deleted topics."""

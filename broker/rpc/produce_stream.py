@@ -31,14 +31,14 @@ class ProduceStream:
         check: Callable[[broker_pb2.ProduceRequest], Complaint | None],
         room: Callable[[broker_pb2.ProduceRequest], Awaitable[None] | None],
         start: Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]],
-        answer: Callable[[broker_pb2.ProduceRequest, Sequence[ProduceOutcome]], broker_pb2.ProduceResponse],
+        response: Callable[[broker_pb2.ProduceRequest, Sequence[ProduceOutcome]], broker_pb2.ProduceResponse],
         in_flight_max: int,
     ) -> None:
         """`room` returns an awaitable that a request must wait for before it starts, or None."""
         self._check = check
         self._room = room
         self._start = start
-        self._answer = answer
+        self._response = response
         self._slots = asyncio.Semaphore(in_flight_max)
         self._outbox: asyncio.Queue[broker_pb2.ProduceResponse | None] = asyncio.Queue()
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
@@ -78,7 +78,7 @@ class ProduceStream:
             return
         error = future.exception()
         if error is None:
-            self._outbox.put_nowait(self._answer(request, future.result()))
+            self._outbox.put_nowait(self._response(request, future.result()))
         else:
             logger.error("produce_failed request_id=%d error=%r", request.request_id, error, exc_info=error)
             self.complaint = (ErrorCode.UNKNOWN_SERVER_ERROR, "the broker failed on this request; its log says more")

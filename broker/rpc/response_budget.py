@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 
 
-class AnswerBudget:
+class ResponseBudget:
     """Lives on one event loop. The limit holds only if nothing is awaited between `admit` and `hold`."""
 
     def __init__(self, bytes_max: int) -> None:

@@ -53,7 +53,7 @@ from .groups import GroupCalls
 from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
 from .produce_stream import ProduceStream
-from .response_budget import AnswerBudget
+from .response_budget import ResponseBudget
 from .security import SecurityCalls
 from .throttling import ClientThrottle, while_logged_in
 from .transactions import TransactionCalls
@@ -134,7 +134,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         self._replica_manager = replica_manager
         self._producer_ids = producer_ids
         self._descriptions = MetadataDescriptions()
-        self._unread = AnswerBudget(UNREAD_FETCH_BYTES_MAX)
+        self._unread = ResponseBudget(UNREAD_FETCH_BYTES_MAX)
         self._produce_streams: dict[ProduceStream, None] = {}  # a shutdown ends the oldest first
 
     async def shutdown(self) -> None:
@@ -151,7 +151,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
     # --- produce ---------------------------------------------------------------------------------------------
 
     async def Produce(self, request: broker_pb2.ProduceRequest, context: Context) -> broker_pb2.ProduceResponse:
-        complaint = self._complaint_about(request)
+        complaint = self._validate_batch(request)
         if complaint:
             await abort(context, *complaint)
         client = self._parts.seen_by(context)
@@ -167,10 +167,10 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         if self._parts.logins is not None and self._parts.logins.asks:
             await context.send_initial_metadata(((STREAM_ACCEPTED, "yes"),))
         stream = ProduceStream(
-            check=self._complaint_about,
+            check=self._validate_batch,
             room=partial(self._room_for, client, context),
             start=partial(self._start_produce, client.partitions),
-            answer=self._produce_response,
+            response=self._produce_response,
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
         )
         self._produce_streams[stream] = None
@@ -187,7 +187,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         if stream.login_has_ended:
             await asyncio.sleep(_LEAVING_SECONDS)
 
-    def _complaint_about(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
+    def _validate_batch(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
         if request.acks not in _ALLOWED_ACKS:
             return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {request.acks}; it must be -1 (all), 0 or 1"
         if len(request.partitions) > PARTITIONS_PER_REQUEST_MAX:
@@ -307,15 +307,15 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             context.add_done_callback(lambda _: self._unread.release(peer, size_bytes))  # type: ignore[arg-type]
         response = broker_pb2.FetchResponse()
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
-            self._add_answer(response, partition, outcome)
+            self._add_response(response, partition, outcome)
         return response
 
-    def _add_answer(
+    def _add_response(
         self, response: broker_pb2.FetchResponse, partition: broker_pb2.PartitionFetchRequest, outcome: FetchOutcome
     ) -> None:
         diverging = outcome.diverging_epoch
         # Built in place: adding a finished message would copy its records twice.
-        answer = response.partitions.add(
+        result = response.partitions.add(
             topic=partition.topic,
             partition=partition.partition,
             error_code=outcome.error,
@@ -329,7 +329,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             diverging_epoch_end_offset=NONE_ID if diverging is None else diverging[1],
         )
         for producer_id, first_offset in outcome.aborted_transactions or ():
-            answer.aborted_transactions.add(producer_id=producer_id, first_offset=first_offset)
+            result.aborted_transactions.add(producer_id=producer_id, first_offset=first_offset)
 
     async def ListOffsets(
         self, request: broker_pb2.ListOffsetsRequest, context: Context
@@ -345,11 +345,11 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
                 _leader_epoch(partition.current_leader_epoch),
                 read_committed,
             )
-            response.partitions.append(self._list_offsets_answer(partition, outcome))
+            response.partitions.append(self._list_offsets_response(partition, outcome))
             await time_slice.pause()
         return response
 
-    def _list_offsets_answer(
+    def _list_offsets_response(
         self, partition: broker_pb2.PartitionListOffsetsRequest, outcome: ListOffsetOutcome
     ) -> broker_pb2.PartitionListOffsetsResponse:
         return broker_pb2.PartitionListOffsetsResponse(

@@ -28,7 +28,7 @@ from ..transactions.producer_session import ProducerSession
 from ..transactions.requests import (
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionFilter,
     TransactionPartition,
@@ -71,7 +71,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
     async def EndTransaction(
         self, request: broker_pb2.EndTransactionRequest, context: Context
     ) -> broker_pb2.EndTransactionResponse:
-        answer = await self._parts.seen_by(context).transactions.end(
+        result = await self._parts.seen_by(context).transactions.end(
             EndTransactionRequest(
                 transactional_id=request.transactional_id,
                 producer_id=ProducerId(request.producer_id),
@@ -81,10 +81,10 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             )
         )
         return broker_pb2.EndTransactionResponse(
-            error_code=answer.error,
-            error_message=answer.error.message,
-            producer_id=answer.producer_id,
-            producer_epoch=answer.producer_epoch,
+            error_code=result.error,
+            error_message=result.error.message,
+            producer_id=result.producer_id,
+            producer_epoch=result.producer_epoch,
         )
 
     async def HoldProducerSession(
@@ -205,25 +205,25 @@ async def _producers_of(
     partitions: ClientPartitions, topic_partition: TopicPartition, *, open_only: bool
 ) -> broker_pb2.PartitionProducers:
     """The producers of a partition that this broker leads."""
-    answer = broker_pb2.PartitionProducers(topic=topic_partition.topic, partition=topic_partition.partition)
+    result = broker_pb2.PartitionProducers(topic=topic_partition.topic, partition=topic_partition.partition)
     for read_committed in (False, True):
         end = await partitions.list_offset(topic_partition, LATEST_TIMESTAMP, None, read_committed)
         if end.error is not ErrorCode.NONE:
-            answer.error_code = end.error
-            return answer
+            result.error_code = end.error
+            return result
         if read_committed:
-            answer.last_stable_offset = end.offset or 0
+            result.last_stable_offset = end.offset or 0
         else:
-            answer.high_watermark = end.offset or 0
+            result.high_watermark = end.offset or 0
     found = partitions.active_producers(topic_partition)
     if isinstance(found, ErrorCode):
-        answer.error_code = found
-        return answer
+        result.error_code = found
+        return result
     time_slice = TimeSlice()
     for producer_id, entry in found:
         if open_only and entry.transaction_start is None:
             continue
-        answer.producers.add(
+        result.producers.add(
             producer_id=producer_id,
             producer_epoch=entry.epoch,
             last_sequence=entry.batches[-1].last_sequence if entry.batches else NONE_ID,
@@ -232,7 +232,7 @@ async def _producers_of(
             transaction_start_offset=NONE_ID if entry.transaction_start is None else entry.transaction_start,
         )
         await time_slice.pause()
-    return answer
+    return result
 
 
 def _init_request(request: broker_pb2.InitProducerIdRequest, context: Context) -> InitProducerIdRequest:
@@ -247,12 +247,12 @@ def _init_request(request: broker_pb2.InitProducerIdRequest, context: Context) -
     )
 
 
-def _init_response(answer: ProducerAnswer) -> broker_pb2.InitProducerIdResponse:
+def _init_response(result: ProducerResult) -> broker_pb2.InitProducerIdResponse:
     return broker_pb2.InitProducerIdResponse(
-        error_code=answer.error,
-        error_message=answer.error.message,
-        producer_id=answer.producer_id,
-        producer_epoch=answer.producer_epoch,
+        error_code=result.error,
+        error_message=result.error.message,
+        producer_id=result.producer_id,
+        producer_epoch=result.producer_epoch,
     )
 
 

@@ -67,13 +67,13 @@ class Conversation:
         if self._failure is not None:
             raise self._failure
         request.number = next(self._numbers)
-        answer: asyncio.Future[TransactionResponse] = asyncio.get_running_loop().create_future()
-        self._waiting[request.number] = answer
+        result: asyncio.Future[TransactionResponse] = asyncio.get_running_loop().create_future()
+        self._waiting[request.number] = result
         self._unsent.append(request)
         self._news.set()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                return await answer
+                return await result
         except TimeoutError:
             raise NetworkError(f"DEADLINE_EXCEEDED: no response within {timeout_ms} ms") from None
         finally:
@@ -102,9 +102,9 @@ class Conversation:
         try:
             while isinstance(response := await self._call.read(), TransactionResponse):
                 heard = True
-                answer = self._waiting.get(response.number)
-                if answer is not None and not answer.done():
-                    answer.set_result(response)
+                result = self._waiting.get(response.number)
+                if result is not None and not result.done():
+                    result.set_result(response)
         except grpc.aio.AioRpcError as error:
             kind = NetworkError if heard else _ERRORS.get(error.code(), NetworkError)
             failure = kind(f"{error.code().name}: {error.details()}")
@@ -116,9 +116,9 @@ class Conversation:
             return
         self._failure = failure
         self._tasks[1].cancel()
-        for answer in self._waiting.values():
-            if not answer.done():
-                answer.set_exception(failure)
+        for result in self._waiting.values():
+            if not result.done():
+                result.set_exception(failure)
 
     async def close(self, reason: str) -> None:
         """Ends the stream. Those who wait for a response get a NetworkError with this reason."""
@@ -141,8 +141,8 @@ class ServerStream(Protocol):
 class ConversationServer:
     """Serves the streams of all brokers that ask this one."""
 
-    def __init__(self, answer: Callable[[TransactionRequest], Awaitable[TransactionResponse]]) -> None:
-        self._answer = answer
+    def __init__(self, result: Callable[[TransactionRequest], Awaitable[TransactionResponse]]) -> None:
+        self._response = result
         self._closing = asyncio.Event()
 
     def close(self) -> None:
@@ -172,7 +172,7 @@ class ConversationServer:
 
     async def _reply(self, stream: ServerStream, request: TransactionRequest, writing: asyncio.Lock) -> None:
         try:
-            response = await self._answer(request)
+            response = await self._response(request)
         except Exception:  # outermost: the other broker would wait in vain
             logger.exception("transaction_request_failed content=%s", request.WhichOneof("content"))
             response = TransactionResponse(problem="the broker failed on this request; its log says more")

@@ -25,7 +25,7 @@ from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
 from ..replication.transactions.membership import MembershipQuestion
 from .config import TransactionConfig
-from .decisions import EPOCH_BUMPS, Answer, Request, TransactionContext, refused
+from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from .metadata import PRODUCER_EPOCH_MAX, STATE_TITLES
 from .producer_id_supply import ProducerIdSource, ProducerIdSupply
@@ -35,7 +35,7 @@ from .requests import (
     EndTransactionRequest,
     InitProducerIdRequest,
     MarkerSender,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionFilter,
     TransactionList,
@@ -147,28 +147,28 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         self._older_brokers = older
         return bool(older)
 
-    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerAnswer:
+    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
         """Fences whoever used the transactional id before, and ends its transaction."""
         if self._has_older_brokers():
-            return ProducerAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+            return ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if (request.producer_id is None) != (request.producer_epoch is None):
-            return ProducerAnswer(ErrorCode.INVALID_REQUEST)
+            return ProducerResult(ErrorCode.INVALID_REQUEST)
         if not 0 < request.timeout_ms <= self._config.max_timeout_ms:
-            return ProducerAnswer(ErrorCode.INVALID_TRANSACTION_TIMEOUT)
-        answer = await self._ask_with_id(request, may_be_new=True)
-        assert isinstance(answer, ProducerAnswer)
-        if answer.error is ErrorCode.NONE:
+            return ProducerResult(ErrorCode.INVALID_TRANSACTION_TIMEOUT)
+        result = await self._ask_with_id(request, may_be_new=True)
+        assert isinstance(result, ProducerResult)
+        if result.error is ErrorCode.NONE:
             logger.info(
                 "producer_initialized transactional_id=%r producer_id=%d epoch=%d client_id=%r",
-                *(request.transactional_id, answer.producer_id, answer.producer_epoch, request.client_id),
+                *(request.transactional_id, result.producer_id, result.producer_epoch, request.client_id),
             )
-        return answer
+        return result
 
-    async def end(self, request: EndTransactionRequest) -> ProducerAnswer:
+    async def end(self, request: EndTransactionRequest) -> ProducerResult:
         """Commits or aborts. The answer says what the producer must use for its next transaction."""
-        answer = await self._ask_with_id(request)
-        assert isinstance(answer, ProducerAnswer)
-        return answer
+        result = await self._ask_with_id(request)
+        assert isinstance(result, ProducerResult)
+        return result
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
         """Returns when the stream has become useless: the coordinator has moved, or another producer uses the id.
@@ -196,7 +196,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         """A heartbeat has come on the stream."""
         session.heard_ms = self._context.clock.monotonic_ms()
 
-    async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Answer:
+    async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Response:
         """As `_ask`, with a new producer id at hand if the request may need one."""
         shard = self._shard_of(request.transactional_id)
         if isinstance(shard, ErrorCode):
@@ -219,7 +219,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
 
     async def _ask(
         self, request: Request, *, may_be_new: bool = False, last_marker: LeaderEpoch | None = None
-    ) -> Answer:
+    ) -> Response:
         """An answer that rests on no new record is true at the moment of the request. A deposed coordinator, which has
         not heard of its successor, would otherwise fence a living producer, or take its commit for a repeated one.
 
@@ -232,24 +232,24 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         if transactional_id in shard.entries or (may_be_new and has_room):
             entry = shard.entry_of(transactional_id)
             transaction, end_offset = entry.machine, entry.last_end_offset
-            answer = await shard.ask(
+            result = await shard.ask(
                 entry,
                 transaction,
                 lambda ticket, now_ms: transaction.ask(request, ticket, now_ms),
                 lambda error: refused(request, error),
             )
             if entry.last_end_offset != end_offset:
-                return answer
-            if last_marker is not None and last_marker <= shard.log.leader_epoch and _is_yes(answer):
-                return answer
+                return result
+            if last_marker is not None and last_marker <= shard.log.leader_epoch and _is_yes(result):
+                return result
         elif may_be_new:
             logger.warning(
                 "transactional_id_refused transactional_id=%r max_ids=%d", *(transactional_id, self._config.max_ids)
             )
-            answer = refused(request, ErrorCode.POLICY_VIOLATION)
+            result = refused(request, ErrorCode.POLICY_VIOLATION)
         else:
-            answer = refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
-        return answer if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)
+            result = refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+        return result if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)
 
     # --- partitions ---
 
@@ -387,6 +387,6 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         return started_ms is not None and self._context.clock.wall_ms() - started_ms > wanted.running_longer_than_ms
 
 
-def _is_yes(answer: Answer) -> bool:
+def _is_yes(result: Response) -> bool:
     """True if all partitions belong to the transaction."""
-    return isinstance(answer, tuple) and all(error is ErrorCode.NONE for error in answer)
+    return isinstance(result, tuple) and all(error is ErrorCode.NONE for error in result)

@@ -26,12 +26,12 @@ from .requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 
 Request = InitProducerIdRequest | AddPartitionsRequest | EndTransactionRequest
-Answer = ProducerAnswer | tuple[ErrorCode, ...]
+Response = ProducerResult | tuple[ErrorCode, ...]
 """For AddPartitionsRequest, an error for each partition."""
 
 EPOCH_BUMPS: Final = 2
@@ -59,14 +59,14 @@ class Decision(NamedTuple):
     """The metadata from now on (None: the id is not known), and the answer (None: the request waits)."""
 
     metadata: TransactionMetadata | None
-    answer: Answer | None
+    response: Response | None
 
 
-def refused(request: Request, error: ErrorCode) -> Answer:
+def refused(request: Request, error: ErrorCode) -> Response:
     """The answer that says nothing but this error."""
     if isinstance(request, AddPartitionsRequest):
         return (error,) * len(request.partitions)
-    return ProducerAnswer(error)
+    return ProducerResult(error)
 
 
 def decide(request: Request, metadata: TransactionMetadata | None, context: TransactionContext) -> Decision:
@@ -86,7 +86,7 @@ def decide(request: Request, metadata: TransactionMetadata | None, context: Tran
 def _new_producer(request: InitProducerIdRequest, context: TransactionContext) -> Decision:
     producer_id = context.take_producer_id()
     if producer_id is None:
-        return Decision(None, ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+        return Decision(None, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
     metadata = TransactionMetadata(producer_id, ProducerEpoch(0), request.timeout_ms, updated_ms=context.wall_ms())
     return Decision(metadata, _told(metadata))
 
@@ -98,7 +98,7 @@ def _init_producer_id(
     if request.producer_id is not None and request.producer_epoch is not None:
         had = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
         if had not in (metadata.current, metadata.former):
-            return Decision(metadata, ProducerAnswer(ErrorCode.PRODUCER_FENCED))
+            return Decision(metadata, ProducerResult(ErrorCode.PRODUCER_FENCED))
     if metadata.state.is_prepare:
         return Decision(metadata, None)
     if metadata.state is TransactionState.ONGOING:
@@ -107,7 +107,7 @@ def _init_producer_id(
     is_repeated = had is not None and had == metadata.former  # the first answer was lost
     producer = metadata.current if is_repeated else _raised(metadata, context)
     if producer is None:
-        return Decision(metadata, ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+        return Decision(metadata, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
     new = TransactionMetadata(
         *producer, request.timeout_ms, updated_ms=context.wall_ms(), former=had, protocol=metadata.protocol
     )
@@ -122,8 +122,8 @@ def _raised(metadata: TransactionMetadata, context: TransactionContext) -> Produ
     return None if producer_id is None else ProducerIdAndEpoch(producer_id, ProducerEpoch(0))
 
 
-def _told(metadata: TransactionMetadata) -> ProducerAnswer:
-    return ProducerAnswer(ErrorCode.NONE, *metadata.current)
+def _told(metadata: TransactionMetadata) -> ProducerResult:
+    return ProducerResult(ErrorCode.NONE, *metadata.current)
 
 
 # --- AddPartitionsToTxn, and the question of a partition's leader -----------------------------------------------
@@ -137,13 +137,13 @@ def _add_partitions(
         return Decision(metadata, refused(request, _mismatch(sender, metadata, request.client_version)))
     if metadata.state.is_prepare:
         return Decision(metadata, None)
-    answer = refused(request, ErrorCode.NONE)
+    result = refused(request, ErrorCode.NONE)
     belong = all(_has(metadata, partition) for partition in request.partitions)
     if request.verify_only and not belong:
         # Clients name topics without their ids. If a topic was deleted and created again just before, the coordinator
         # may have taken the old one for the new one, which the leader asks about.
         named = {partition[:2] for partition in metadata.partitions}
-        answer = tuple(
+        result = tuple(
             ErrorCode.NONE if partition[:2] in named else ErrorCode.INVALID_TXN_STATE
             for partition in request.partitions
         )
@@ -162,7 +162,7 @@ def _add_partitions(
             protocol=request.client_version,
             timed_out=False,
         )
-    return Decision(metadata, answer)
+    return Decision(metadata, result)
 
 
 def _has(metadata: TransactionMetadata, partition: TransactionPartition) -> bool:
@@ -194,17 +194,17 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
     if may_repeat and sender == metadata.former and state is not TransactionState.EMPTY:
         return _end_again(request, metadata, context)
     if sender != metadata.current:
-        return Decision(metadata, ProducerAnswer(_mismatch(sender, metadata, request.client_version)))
+        return Decision(metadata, ProducerResult(_mismatch(sender, metadata, request.client_version)))
     if state is TransactionState.ONGOING or (bumps and not request.commits and not state.is_prepare):
         # Also without partitions: whatever the client has sent may still be under way, and must find its epoch raised.
         ended = _ended(metadata, context, commits=request.commits, bumps=bumps, former=sender if bumps else None)
         if ended is None:
-            return Decision(metadata, ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+            return Decision(metadata, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
         return Decision(ended, _told(ended))
     if bumps and state.is_prepare:
         return Decision(metadata, None)
     if bumps or state is TransactionState.EMPTY or state.is_commit != request.commits:
-        return Decision(metadata, ProducerAnswer(ErrorCode.INVALID_TXN_STATE))
+        return Decision(metadata, ProducerResult(ErrorCode.INVALID_TXN_STATE))
     # With protocol 1, a repeated request cannot be told from one that ends a transaction without partitions.
     return Decision(metadata, None if state.is_prepare else _told(metadata))
 
@@ -213,7 +213,7 @@ def _end_again(request: EndTransactionRequest, metadata: TransactionMetadata, co
     """The client has not heard that its transaction is ended: by an earlier request, or by its time-out."""
     if request.commits != metadata.state.is_commit:
         error = ErrorCode.TRANSACTION_ABORTABLE if metadata.timed_out else ErrorCode.INVALID_TXN_STATE
-        return Decision(metadata, ProducerAnswer(error))
+        return Decision(metadata, ProducerResult(error))
     waits_for_id = metadata.state.is_prepare and metadata.current.producer_epoch >= context.epoch_max
     return Decision(metadata, None if waits_for_id else _told(metadata))
 

@@ -40,7 +40,7 @@ from .requests import TransactionPartition
 logger = logging.getLogger(__name__)
 
 PARTITIONS_PER_REQUEST: Final = 1_000
-ANSWER_TIMEOUT_MS: Final = 5_000
+RESPONSE_TIMEOUT_MS: Final = 5_000
 """Longer than a leader waits for its replicas."""
 PAUSE_MS: Final = 20
 PAUSE_MS_MAX: Final = 500
@@ -230,7 +230,7 @@ class LeaderMarkerSender:
             if leader == self._broker_id:
                 errors = await self._writer.write(transactions)
             else:
-                errors = await self._peers.write_markers(leader, transactions, ANSWER_TIMEOUT_MS)
+                errors = await self._peers.write_markers(leader, transactions, RESPONSE_TIMEOUT_MS)
         except NetworkError as error:
             logger.info("markers_unanswered leader=%d partitions=%d error=%s", leader, len(attempts), error)
             errors = [ErrorCode.NETWORK_EXCEPTION] * len(attempts)

@@ -130,8 +130,8 @@ class GrpcPeers:
                     raise NetworkError(response.problem)
                 return response.error_codes
         if request.HasField("check"):
-            return await _answer(link.stub.CheckPartitions(request.check, timeout=timeout_ms / 1000))
-        return await _answer(link.stub.WriteMarkers(request.markers, timeout=timeout_ms / 1000))
+            return await _response(link.stub.CheckPartitions(request.check, timeout=timeout_ms / 1000))
+        return await _response(link.stub.WriteMarkers(request.markers, timeout=timeout_ms / 1000))
 
     def _link(self, broker_id: BrokerId) -> _Link:
         broker = self._image().brokers.get(broker_id)
@@ -177,9 +177,9 @@ def _marked(partition: TransactionPartition, leader_epoch: LeaderEpoch | None = 
     )
 
 
-async def _answer(call: Awaitable[Any]) -> Iterable[int]:
+async def _response(call: Awaitable[Any]) -> Iterable[int]:
     try:
-        answer = await call
+        result = await call
     except grpc.aio.AioRpcError as error:
         raise NetworkError(f"{error.code().name}: {error.details()}") from error
     except asyncio.CancelledError:
@@ -187,7 +187,7 @@ async def _answer(call: Awaitable[Any]) -> Iterable[int]:
         if task is not None and task.cancelling():
             raise
         raise NetworkError(_MOVED) from None
-    codes: Iterable[int] = answer.error_codes
+    codes: Iterable[int] = result.error_codes
     return codes
 
 

@@ -39,7 +39,7 @@ class InitProducerIdRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class ProducerAnswer:
+class ProducerResult:
     """The producer id and epoch that the client must use from now on."""
 
     error: ErrorCode

@@ -52,7 +52,7 @@ class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
     def __init__(self, check_membership: CheckMembership, writer: MarkerWriter) -> None:
         self._check_membership = check_membership
         self._writer = writer
-        self._conversations = ConversationServer(self._answer)
+        self._conversations = ConversationServer(self._response)
 
     async def Converse(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
         self, request_iterator: object, context: Context
@@ -71,7 +71,7 @@ class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, response.problem)
         return WriteMarkersResponse(error_codes=response.error_codes)
 
-    async def _answer(self, request: TransactionRequest) -> TransactionResponse:
+    async def _response(self, request: TransactionRequest) -> TransactionResponse:
         content = request.WhichOneof("content")
         if content == "check":
             return await self._check(request.check)

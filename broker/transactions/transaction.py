@@ -29,7 +29,7 @@ from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from ..coordination.client_connection import LastConnection
 from ..coordination.effects import Append, Effects, Reply, Ticket, Token
-from .decisions import EPOCH_BUMPS, Answer, Request, TransactionContext, abort, complete, completed, decide, refused
+from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, abort, complete, completed, decide, refused
 from .late_requests import LateRequests
 from .metadata import ProducerIdAndEpoch, TransactionMetadata, TransactionState
 from .producer_session import Liveness, ProducerSession
@@ -38,7 +38,7 @@ from .requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionPartition,
 )
@@ -95,7 +95,7 @@ class _Waiting(NamedTuple):
 class _Answered(NamedTuple):
     ticket: Ticket
     request: Request
-    answer: Answer
+    response: Response
 
 
 @dataclass(slots=True)
@@ -103,7 +103,7 @@ class _Write:
     """An append whose outcome is open."""
 
     metadata: TransactionMetadata | None  # None: a tombstone
-    answers: list[_Answered]
+    responses: list[_Answered]
     completes: bool = False  # it ends the state for which markers were sent
     in_log: bool = False
 
@@ -219,26 +219,26 @@ class Transaction:
         begin with, if it must be written, too: the transaction before is completed."""
         metadata = self.metadata if after is None else after
         states: list[TransactionMetadata | None] = [] if after is None else [after]
-        answers: list[_Answered] = []
+        results: list[_Answered] = []
         for waiting in requests:
             decision = decide(waiting.request, metadata, self._context)
             if decision.metadata is not metadata:
                 if self._may_be_late(waiting.request, metadata, now_ms):
                     again = refused(waiting.request, ErrorCode.CONCURRENT_TRANSACTIONS)
-                    answers.append(_Answered(waiting.ticket, waiting.request, again))
+                    results.append(_Answered(waiting.ticket, waiting.request, again))
                     continue
                 states.append(decision.metadata)
                 self._note_times(metadata, decision.metadata, now_ms)
                 self._note_connection(waiting.request, metadata, decision.metadata, now_ms)
                 metadata = decision.metadata
-            if decision.answer is None:
+            if decision.response is None:
                 self._waiting.append(waiting)
                 continue
-            self._note_client(waiting.request, decision.answer)
-            answers.append(_Answered(waiting.ticket, waiting.request, decision.answer))
+            self._note_client(waiting.request, decision.response)
+            results.append(_Answered(waiting.ticket, waiting.request, decision.response))
         if states:
-            return self._write(states, answers, completes=after is not None)
-        return self._answer(answers)
+            return self._write(states, results, completes=after is not None)
+        return self._response(results)
 
     def _note_times(self, before: TransactionMetadata | None, after: TransactionMetadata | None, now_ms: int) -> None:
         self._used_ms, self._unused_days = now_ms, 0
@@ -275,32 +275,32 @@ class Transaction:
         elif was_open:
             self._late_requests = LateRequests(after.current, request.connection, now_ms)
 
-    def _note_client(self, request: Request, answer: Answer) -> None:
-        if isinstance(request, InitProducerIdRequest) and isinstance(answer, ProducerAnswer) and not answer.error:
+    def _note_client(self, request: Request, result: Response) -> None:
+        if isinstance(request, InitProducerIdRequest) and isinstance(result, ProducerResult) and not result.error:
             self.client_id, self.client_host = request.client_id, request.client_host
             if request.producer_id is None:
                 self._liveness = None  # another process uses the id now
 
-    def _answer(self, answers: list[_Answered]) -> Effects:
+    def _response(self, results: list[_Answered]) -> Effects:
         """Answers that change nothing go out once the state that they rest on is replicated."""
-        if not answers:
+        if not results:
             return []
         if self._outcome is _Outcome.PENDING:
-            self._writes[self._last_token].answers += answers
+            self._writes[self._last_token].responses += results
             return []
         if self._outcome is _Outcome.UNKNOWN:
-            return self._write([self.metadata], answers)
-        return [Reply(ticket, answer) for ticket, _, answer in answers]
+            return self._write([self.metadata], results)
+        return [Reply(ticket, result) for ticket, _, result in results]
 
     # --- the log ---
 
     def _write(
-        self, states: Sequence[TransactionMetadata | None], answers: list[_Answered], *, completes: bool = False
+        self, states: Sequence[TransactionMetadata | None], results: list[_Answered], *, completes: bool = False
     ) -> Effects:
         self._is_entering_log = True
         self._next_token += 1
         token = Token(self._next_token)
-        self._writes[token] = _Write(states[-1], answers, completes)
+        self._writes[token] = _Write(states[-1], results, completes)
         return [Append(token, tuple(transaction_record(self.transactional_id, state) for state in states))]
 
     def appended(self, token: Token) -> None:
@@ -317,15 +317,15 @@ class Transaction:
         if token == self._last_token:
             self._outcome = _Outcome.REPLICATED
             self._retry_at_ms = 0
-        for _, request, answer in write.answers:
-            self._note_added(request, answer)
-        return [*(Reply(ticket, answer) for ticket, _, answer in write.answers), *self._go_on(now_ms)]
+        for _, request, result in write.responses:
+            self._note_added(request, result)
+        return [*(Reply(ticket, result) for ticket, _, result in write.responses), *self._go_on(now_ms)]
 
-    def _note_added(self, request: Request, answer: Answer) -> None:
+    def _note_added(self, request: Request, result: Response) -> None:
         """With protocol 2, it is the leaders that add partitions."""
         if not isinstance(request, AddPartitionsRequest) or request.client_version >= EPOCH_BUMPS:
             return
-        if not request.verify_only and answer == refused(request, ErrorCode.NONE):
+        if not request.verify_only and result == refused(request, ErrorCode.NONE):
             self._added.update(dict.fromkeys(request.partitions))
 
     def take_added(self) -> tuple[ProducerIdAndEpoch, Sequence[TransactionPartition]] | None:
@@ -339,7 +339,7 @@ class Transaction:
     def failed(self, token: Token, error: ErrorCode, now_ms: int) -> Effects:
         write = self._writes.pop(token)
         told = error_of_append(error)
-        refusals = [Reply(ticket, refused(request, told)) for ticket, request, _ in write.answers]
+        refusals = [Reply(ticket, refused(request, told)) for ticket, request, _ in write.responses]
         self._retry_at_ms = now_ms + _RETRY_MS
         if not write.in_log:
             self._is_entering_log = False

@@ -171,7 +171,7 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
                 ]
             )
             response = await self._call("DescribeConfigs", request, None, broker_id)
-            _raise_first((answer.resource_name, answer) for answer in response.resources)
+            _raise_first((result.resource_name, result) for result in response.resources)
             found.update(zip(resources, response.resources, strict=True))
         return {
             resource: [
@@ -209,7 +209,7 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
             )
         request = pb.IncrementalAlterConfigsRequest(command=command)
         response = await self._call("IncrementalAlterConfigs", request, timeout_ms)
-        _raise_first((answer.resource_name, answer) for answer in response.result.resources)
+        _raise_first((result.resource_name, result) for result in response.result.resources)
 
     async def elect_leaders(
         self,
@@ -264,7 +264,7 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
 
     async def describe_log_dirs(self) -> dict[int, LogDirInfo]:
         """Returns the data folder of each running broker, with the sizes of its logs (KIP-113), by broker id."""
-        answers: dict[int, pb.DescribeLogDirsResponse] = await ask_every_broker(
+        responses: dict[int, pb.DescribeLogDirsResponse] = await ask_every_broker(
             self._client(),
             "DescribeLogDirs",
             pb.DescribeLogDirsRequest(),
@@ -273,12 +273,12 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
         )
         return {
             broker_id: LogDirInfo(
-                answer.log_dir,
-                answer.total_bytes if answer.total_bytes >= 0 else None,
-                answer.usable_bytes if answer.usable_bytes >= 0 else None,
-                {TopicPartition(log.topic, log.partition): log.size_bytes for log in answer.logs},
+                response.log_dir,
+                response.total_bytes if response.total_bytes >= 0 else None,
+                response.usable_bytes if response.usable_bytes >= 0 else None,
+                {TopicPartition(log.topic, log.partition): log.size_bytes for log in response.logs},
             )
-            for broker_id, answer in answers.items()
+            for broker_id, response in responses.items()
         }
 
     async def unregister_broker(self, broker_id: int, timeout_ms: int | None = None) -> None:

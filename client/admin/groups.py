@@ -70,7 +70,7 @@ class AsyncGroupAdmin:
         :raises KafkaTimeoutError: some had none in time
         """
         request = pb.ListGroupsRequest(states=list(states), types=list(types))
-        answers: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
+        responses: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
             self._client(),
             "ListGroups",
             request,
@@ -79,7 +79,7 @@ class AsyncGroupAdmin:
             _unserved if complete else lambda _: None,
         )
         # While a group moves to another coordinator, both brokers may list it.
-        found = {group.group_id: group for answer in answers.values() for group in answer.groups}
+        found = {group.group_id: group for response in responses.values() for group in response.groups}
         return sorted(
             GroupListing(group.group_id, group.protocol_type, group.state, group.type) for group in found.values()
         )
@@ -302,12 +302,12 @@ def _raise(error_code: int, message: str, what: str) -> None:
         raise error_for(code, f"{what}: {message or code.message}")
 
 
-def _unserved(answers: Sequence[pb.ListGroupsResponse]) -> KafkaError | None:
+def _unserved(responses: Sequence[pb.ListGroupsResponse]) -> KafkaError | None:
     """The error if the groups of some partition of the offsets topic are in none of the answers."""
-    if not all(answer.HasField("partition_count") for answer in answers):
+    if not all(response.HasField("partition_count") for response in responses):
         return None  # an older broker does not tell
-    served = {number for answer in answers for number in answer.served_partitions}
-    missing = sorted(set(range(max((answer.partition_count for answer in answers), default=0))) - served)
+    served = {number for response in responses for number in response.served_partitions}
+    missing = sorted(set(range(max((response.partition_count for response in responses), default=0))) - served)
     if not missing:
         return None
     return error_for(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"no broker serves __consumer_offsets-{missing[0]}")

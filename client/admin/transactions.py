@@ -70,10 +70,10 @@ class AsyncTransactionAdmin:
             running_longer_than_ms=duration_filter_ms,
             transactional_id_pattern=transactional_id_pattern,
         )
-        answers: dict[int, pb.ListTransactionsResponse] = await ask_every_broker(
+        responses: dict[int, pb.ListTransactionsResponse] = await ask_every_broker(
             self._client(), "ListTransactions", request, "transactions", self._config.request_timeout_ms
         )
-        found = {entry.transactional_id: entry for answer in answers.values() for entry in answer.transactions}
+        found = {entry.transactional_id: entry for response in responses.values() for entry in response.transactions}
         return sorted(
             TransactionListing(entry.transactional_id, entry.producer_id, entry.state) for entry in found.values()
         )
@@ -129,13 +129,13 @@ class AsyncTransactionAdmin:
         consumers waiting for long are dead producers, or hang because no coordinator knows them any more.
         """
         timeout_ms = self._config.request_timeout_ms
-        answers: dict[int, pb.DescribeProducersResponse] = await ask_every_broker(
+        responses: dict[int, pb.DescribeProducersResponse] = await ask_every_broker(
             self._client(), "DescribeProducers", pb.DescribeProducersRequest(), "open transactions", timeout_ms
         )
         found = [
             (described, producer)
-            for answer in answers.values()
-            for described in answer.partitions
+            for response in responses.values()
+            for described in response.partitions
             for producer in described.producers
             if producer.transaction_start_offset >= 0
         ]

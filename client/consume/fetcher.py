@@ -210,7 +210,7 @@ class Fetcher:
             self._metadata.want(urgent=True)
         wait_ms = self._backoff.next_ms() if response is None else self._config.retry_backoff_ms
         retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
-        answers = {} if response is None else {TopicPartition(a.topic, a.partition): a for a in response.partitions}
+        responses = {} if response is None else {TopicPartition(a.topic, a.partition): a for a in response.partitions}
         if response is not None:
             self._backoff.reset()
         with self._lock:
@@ -219,28 +219,28 @@ class Fetcher:
                 if position is None or position.generation != generation:
                     continue
                 position.fetching = None
-                answer = answers.get(topic_partition)
-                if answer is not None:
-                    self._take(position, answer)
+                result = responses.get(topic_partition)
+                if result is not None:
+                    self._take(position, result)
                 else:
                     position.retry_at_ms = retry_at_ms
         self._on_data()
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def _take(self, position: PartitionPosition, answer: PartitionFetchResponse) -> None:
-        code = ErrorCode.of(answer.error_code)
+    def _take(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:
+        code = ErrorCode.of(response.error_code)
         if code is ErrorCode.NONE:
-            if answer.diverging_epoch_end_offset >= 0 and position.last_fetched_epoch is not None:
-                self._truncated(position, answer)
+            if response.diverging_epoch_end_offset >= 0 and position.last_fetched_epoch is not None:
+                self._truncated(position, response)
                 return
-            position.end_offset = answer.last_stable_offset if self.isolation_level else answer.high_watermark
-            if answer.records:
+            position.end_offset = response.last_stable_offset if self.isolation_level else response.high_watermark
+            if response.records:
                 self._turn += 1
                 position.turn = self._turn
                 try:
-                    aborted = [(entry.first_offset, entry.producer_id) for entry in answer.aborted_transactions]
-                    position.add(answer.records, aborted)
+                    aborted = [(entry.first_offset, entry.producer_id) for entry in response.aborted_transactions]
+                    position.add(response.records, aborted)
                 except KafkaError as error:
                     position.error = error
             elif self._config.fetch_max_wait_ms < _EMPTY_WAIT_MS or not self._config.fetch_min_bytes:
@@ -261,23 +261,23 @@ class Fetcher:
                 )
                 position.out_of_range(reset)
         elif code.retriable:
-            hinted = answer.HasField("current_leader") and self._cluster.cache.note_leader(
-                position.topic_partition, answer.current_leader
+            hinted = response.HasField("current_leader") and self._cluster.cache.note_leader(
+                position.topic_partition, response.current_leader
             )
             if not hinted:
                 position.retry_at_ms = self._clock.monotonic_ms() + self._config.retry_backoff_ms
                 self._metadata.want()
         else:
-            position.error = error_for(code, f"{where}: {answer.error_message or code.message}")
+            position.error = error_for(code, f"{where}: {response.error_message or code.message}")
 
-    def _truncated(self, position: PartitionPosition, answer: PartitionFetchResponse) -> None:
-        end_offset = answer.diverging_epoch_end_offset
+    def _truncated(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:
+        end_offset = response.diverging_epoch_end_offset
         logger.warning(
             "log_truncated partition=%s position=%s end_offset=%d epoch=%d",
             position.topic_partition,
             position.position,
             end_offset,
-            answer.diverging_epoch,
+            response.diverging_epoch,
         )
         if self._config.auto_offset_reset == "none":
             position.error = OffsetOutOfRangeError(
@@ -285,7 +285,7 @@ class Fetcher:
                 f"{position.fetch_offset} (KIP-320), and auto_offset_reset is 'none'"
             )
         else:
-            position.truncated_to(end_offset, answer.diverging_epoch)
+            position.truncated_to(end_offset, response.diverging_epoch)
 
     # --- offsets and metadata -------------------------------------------------------------------------------------
 

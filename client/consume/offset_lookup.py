@@ -74,7 +74,7 @@ async def look_up_offsets(
             elif isinstance(outcome, BaseException):
                 raise outcome
             else:
-                reason = _take_answers(cluster, outcome.partitions, pending, on_found) or reason
+                reason = _take_responses(cluster, outcome.partitions, pending, on_found) or reason
         if pending:
             await _before_retry(cluster, pending, min(backoff.next_ms(), max(1.0, remaining_ms)))
 
@@ -102,29 +102,29 @@ async def _ask(
     return response
 
 
-def _take_answers(
+def _take_responses(
     cluster: ClusterClient,
-    answers: Collection[PartitionListOffsetsResponse],
+    responses: Collection[PartitionListOffsetsResponse],
     pending: dict[TopicPartition, int],
     on_found: OnFound,
 ) -> str:
     reason = ""
-    for answer in answers:
-        topic_partition = TopicPartition(answer.topic, answer.partition)
+    for response in responses:
+        topic_partition = TopicPartition(response.topic, response.partition)
         if topic_partition not in pending:
             continue
-        code = ErrorCode.of(answer.error_code)
+        code = ErrorCode.of(response.error_code)
         if code is ErrorCode.NONE:
             del pending[topic_partition]
-            epoch = answer.leader_epoch if answer.leader_epoch >= 0 else None
-            none = answer.offset < 0
-            on_found(topic_partition, None if none else OffsetAndTimestamp(answer.offset, answer.timestamp, epoch))
+            epoch = response.leader_epoch if response.leader_epoch >= 0 else None
+            none = response.offset < 0
+            on_found(topic_partition, None if none else OffsetAndTimestamp(response.offset, response.timestamp, epoch))
         elif code.retriable:
-            reason = f"{topic_partition}: {answer.error_message or code.message}"
-            if answer.HasField("current_leader"):
-                cluster.cache.note_leader(topic_partition, answer.current_leader)
+            reason = f"{topic_partition}: {response.error_message or code.message}"
+            if response.HasField("current_leader"):
+                cluster.cache.note_leader(topic_partition, response.current_leader)
         else:
-            raise error_for(code, f"{topic_partition}: {answer.error_message or code.message}")
+            raise error_for(code, f"{topic_partition}: {response.error_message or code.message}")
     return reason
 
 

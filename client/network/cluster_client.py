@@ -33,7 +33,7 @@ from .transport import Channels, NotGrpcError, call
 
 logger = logging.getLogger(__name__)
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 _METADATA_TIMEOUT_MS: Final = 1500
 _HEDGE_AFTER_S: Final = 0.1
@@ -158,15 +158,15 @@ class ClusterClient:
                 pending.add(task)
                 self._last_asked = address
                 done, pending = await asyncio.wait(pending, timeout=_HEDGE_AFTER_S, return_when=asyncio.FIRST_COMPLETED)
-                answer = _outcome(done, errors)
-                if answer is not None:
-                    self._last_answered, response = answer
+                result = _outcome(done, errors)
+                if result is not None:
+                    self._last_answered, response = result
                     return response
             while pending:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-                answer = _outcome(done, errors)
-                if answer is not None:
-                    self._last_answered, response = answer
+                result = _outcome(done, errors)
+                if result is not None:
+                    self._last_answered, response = result
                     return response
         finally:
             for task in pending:

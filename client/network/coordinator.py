@@ -32,7 +32,7 @@ from .transport import call, keep_open
 
 logger = logging.getLogger(__name__)
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 _FIND_TIMEOUT_MS: Final = 5000
 _FIND_ATTEMPT_MS: Final = 1500
@@ -117,7 +117,7 @@ class CoordinatorClient:
             self._forget(address)
             raise
 
-    async def retrying(self, what: str, attempt: Callable[[], Awaitable[Answer]], timeout_ms: float) -> Answer:
+    async def retrying(self, what: str, attempt: Callable[[], Awaitable[Response]], timeout_ms: float) -> Response:
         """Retries until the attempt succeeds, fails permanently or times out.
 
         :raises KafkaTimeoutError: with the last error

@@ -33,10 +33,12 @@ async def ask_every_broker(
     while True:
         await cluster.refresh()
         broker_ids = list(cluster.cache.brokers)
-        answers = await asyncio.gather(*(_ask(cluster, broker_id, name, request) for broker_id in broker_ids))
-        error = next((answer for answer in answers if isinstance(answer, KafkaError)), None) or lacking(answers)
+        responses = await asyncio.gather(*(_ask(cluster, broker_id, name, request) for broker_id in broker_ids))
+        error = next((response for response in responses if isinstance(response, KafkaError)), None) or lacking(
+            responses
+        )
         if error is None:
-            return dict(zip(broker_ids, answers, strict=True))
+            return dict(zip(broker_ids, responses, strict=True))
         if not error.retriable:
             raise error
         wait_ms = backoff.next_ms()

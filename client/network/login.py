@@ -74,9 +74,9 @@ class ClientLogin:
         if security.sasl_mechanism == "PLAIN":
             return await self._ask(stub, f"\0{user}\0{password}".encode())
         scram = ScramLogin(security.sasl_mechanism or "", user, password)
-        answer = await self._ask(stub, scram.first())
-        last = await asyncio.to_thread(scram.last, answer.auth_bytes)  # takes some milliseconds, by design
-        response = await self._ask(stub, last, answer.exchange_id)
+        result = await self._ask(stub, scram.first())
+        last = await asyncio.to_thread(scram.last, result.auth_bytes)  # takes some milliseconds, by design
+        response = await self._ask(stub, last, result.exchange_id)
         scram.check(response.auth_bytes)
         return response
 

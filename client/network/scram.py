@@ -35,9 +35,9 @@ class ScramLogin:
     def first(self) -> bytes:
         return f"{_HEADER}{self._bare}".encode()
 
-    def last(self, answer: bytes) -> bytes:
+    def last(self, response: bytes) -> bytes:
         """:raises SaslAuthenticationFailedError: the answer is not one of SCRAM"""
-        text = answer.decode(errors="replace")
+        text = response.decode(errors="replace")
         parts = dict(part.split("=", 1) for part in text.split(",") if "=" in part)
         try:
             nonce, salt, iterations = parts["r"], base64.b64decode(parts["s"], validate=True), int(parts["i"])
@@ -54,8 +54,8 @@ class ScramLogin:
         self._signature = hmac.digest(hmac.digest(salted, b"Server Key", self._digest), about, self._digest)
         return f"{without_proof},p={base64.b64encode(proof).decode()}".encode()
 
-    def check(self, answer: bytes) -> None:
+    def check(self, response: bytes) -> None:
         """:raises SaslAuthenticationFailedError: the server does not know the user's credential."""
         expected = b"v=" + base64.b64encode(self._signature)
-        if not self._signature or not hmac.compare_digest(answer, expected):
+        if not self._signature or not hmac.compare_digest(response, expected):
             raise SaslAuthenticationFailedError("this is not the broker that it says it is: it does not know the user")

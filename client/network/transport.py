@@ -40,7 +40,7 @@ from ..structs import BrokerAddress
 from .login import ClientLogin, LoggedInStub
 from .loop_thread import FORK_ADVICE
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 _PRODUCE_STREAM: Final = f"/{DESCRIPTOR.services_by_name['Broker'].full_name}/ProduceStream"
 _NOT_CONNECTED: Final = re.compile(
@@ -117,7 +117,7 @@ class Channels:
             await channel.close(None)
 
 
-async def call(method: Callable[..., Awaitable[Answer]], request: Any, timeout_ms: float) -> Answer:
+async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:
     """Makes a unary call. :raises KafkaError: the translated error"""
     try:
         return await method(request, timeout=max(0.001, timeout_ms / 1000), wait_for_ready=False)
@@ -146,7 +146,7 @@ async def keep_open(method: Callable[..., Any], heartbeat: Callable[[], Any], in
         await asyncio.gather(response, return_exceptions=True)
 
 
-async def _response(stream: Awaitable[Answer]) -> Answer:
+async def _response(stream: Awaitable[Response]) -> Response:
     return await stream
 
 

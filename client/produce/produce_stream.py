@@ -61,7 +61,7 @@ class SentRequest(NamedTuple):
     message: bytes  # to repeat it after the end of a login; empty for a client that has none
 
 
-OnAnswer = Callable[[SentBatch, PartitionProduceResponse], None]
+OnResponse = Callable[[SentBatch, PartitionProduceResponse], None]
 OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
 
 
@@ -78,7 +78,7 @@ class ProduceStream:
         channels: Channels,
         clock: SystemClock,
         *,
-        on_answer: OnAnswer,
+        on_response: OnResponse,
         on_broken: OnBroken,
         on_writable: Callable[[], None],
     ) -> None:
@@ -89,7 +89,7 @@ class ProduceStream:
         self.login_error: KafkaError | None = None  # why no stream can be opened
         self._channels = channels
         self._clock = clock
-        self._on_answer = on_answer
+        self._on_response = on_response
         self._on_broken = on_broken
         self._on_writable = on_writable
         self._call: Any = None
@@ -282,14 +282,14 @@ class ProduceStream:
             self._answered_at_ms = self._clock.monotonic_ms()
         if not self._requests and self._now_s() >= self._renew_at_s:
             self._on_writable()
-        for answer in response.partitions:
-            entry = sent.batches.pop(TopicPartition(answer.topic, answer.partition), None)
+        for result in response.partitions:
+            entry = sent.batches.pop(TopicPartition(result.topic, result.partition), None)
             if entry is not None:
-                self._on_answer(entry, answer)
+                self._on_response(entry, result)
         # A broker that leaves out a partition in its response must not make it wait forever.
         for entry in sent.batches.values():
             missing = PartitionProduceResponse(error_code=RequestTimedOutError.error_code, base_offset=-1)
-            self._on_answer(entry, missing)
+            self._on_response(entry, missing)
 
     def _ended(self, call: Any, error: KafkaError | None) -> None:
         if call is self._call:

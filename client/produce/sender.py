@@ -37,7 +37,7 @@ from .transaction_manager import TransactionManager
 logger = logging.getLogger(__name__)
 
 _TICK_S: Final = 0.1
-_ANSWER_LOOK_S: Final = 0.002
+_RESPONSE_LOOK_S: Final = 0.002
 _BROKEN_WAIT_MS: Final = 25.0
 _PAUSE_PER_PARTITION_S: Final = 5e-6
 """`_pump` looks at all partitions with unfinished batches. With thousands of them, this is more work than sending, so
@@ -163,7 +163,7 @@ class Sender:
         """
         began_ms = self._clock.monotonic_ms()
         while any(stream.has_sent_by(began_ms) for stream in self._streams.values()):
-            await asyncio.sleep(_ANSWER_LOOK_S)
+            await asyncio.sleep(_RESPONSE_LOOK_S)
             for stream in list(self._streams.values()):
                 stream.check_timeout(self._clock.monotonic_ms(), self._timeout_ms)
 
@@ -301,7 +301,7 @@ class Sender:
                 broker_id,
                 self._cluster.channels,
                 self._clock,
-                on_answer=self._on_answer,
+                on_response=self._on_response,
                 on_broken=self._on_broken,
                 on_writable=self.wake_here,
             )
@@ -326,30 +326,30 @@ class Sender:
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def _on_answer(self, sent: SentBatch, answer: PartitionProduceResponse) -> None:
+    def _on_response(self, sent: SentBatch, response: PartitionProduceResponse) -> None:
         queue, batch, attempt = sent
         with self._accumulator.lock, self._accumulator.busy:
-            code = ErrorCode.of(answer.error_code)
+            code = ErrorCode.of(response.error_code)
             if self._config.acks == 0 and code in _NO_LONGER_LEADER:
                 # The records are lost, but the leader must still be updated for the next ones.
-                self._find_leader(queue, answer)
+                self._find_leader(queue, response)
             if batch.attempts != attempt or batch not in queue.in_flight:
                 return  # the batch has failed or was sent again since then, and the later attempt counts
             if code is ErrorCode.NONE or code is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
                 known = code is ErrorCode.NONE
                 self._finish(
-                    queue, batch, answer.base_offset if known else -1, answer.log_append_time_ms if known else -1
+                    queue, batch, response.base_offset if known else -1, response.log_append_time_ms if known else -1
                 )
                 self._backoff.reset()
             else:
-                self._on_error(queue, batch, code, answer)
+                self._on_error(queue, batch, code, response)
         self.wake_here()
         self._deliver()
 
     def _on_error(
-        self, queue: PartitionQueue, batch: ProducerBatch, code: ErrorCode, answer: PartitionProduceResponse
+        self, queue: PartitionQueue, batch: ProducerBatch, code: ErrorCode, response: PartitionProduceResponse
     ) -> None:
-        message = answer.error_message or code.message
+        message = response.error_message or code.message
         queue.last_error = f"{code.name}: {message}"
         logger.info(
             "produce_failed partition=%s broker=%d attempt=%d error=%s",
@@ -360,7 +360,7 @@ class Sender:
         )
         wait_ms = wait_after_ms(batch.attempts, self._cluster.random, initial_ms=self._config.retry_backoff_ms)
         retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
-        if code in _NO_LONGER_LEADER and self._find_leader(queue, answer):
+        if code in _NO_LONGER_LEADER and self._find_leader(queue, response):
             retry_at_ms = 0
         if code in (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_PRODUCER_ID) and batch.base_sequence >= 0:
             if self._transactions is not None and queue.is_oldest(batch):
@@ -383,12 +383,12 @@ class Sender:
                 message = f"{message}; {_MAYBE_WRITTEN}"
             self._fail(queue, batch, error_for(code, message))
 
-    def _find_leader(self, queue: PartitionQueue, answer: PartitionProduceResponse) -> bool:
+    def _find_leader(self, queue: PartitionQueue, response: PartitionProduceResponse) -> bool:
         """Returns True if the broker that refused the batch has named the new leader. Otherwise, new metadata is
         needed.
         """
-        hinted = answer.HasField("current_leader") and self._cluster.cache.note_leader(
-            queue.topic_partition, answer.current_leader
+        hinted = response.HasField("current_leader") and self._cluster.cache.note_leader(
+            queue.topic_partition, response.current_leader
         )
         if hinted:
             self._cluster.notify()

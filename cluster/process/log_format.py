@@ -17,7 +17,7 @@ _STDERR_DESCRIPTOR = 2
 _MESSAGE_LENGTH_MAX = 10_000
 """In characters. A client may send a group id of several megabytes, which must not fill the log."""
 _GRPC_LOGGER = "grpc._cython.cygrpc"
-_ANSWER_NOT_SENT = 'Failed "execute_batch"'
+_RESPONSE_NOT_SENT = 'Failed "execute_batch"'
 
 
 def log_to_stderr(node: str, level: str) -> None:
@@ -54,10 +54,10 @@ def is_to_be_told(record: logging.LogRecord) -> bool:
     response was sent. This turns it into one line at level INFO.
     """
     error = record.exc_info[1] if record.exc_info else None
-    if record.name == _GRPC_LOGGER and str(error).startswith(_ANSWER_NOT_SENT):
+    if record.name == _GRPC_LOGGER and str(error).startswith(_RESPONSE_NOT_SENT):
         method = record.getMessage().partition("[")[2].rstrip("]")
         record.levelno, record.levelname = logging.INFO, logging.getLevelName(logging.INFO)
-        record.msg, record.args, record.exc_info = "grpc_answer_not_sent method=%s", (method,), None
+        record.msg, record.args, record.exc_info = "grpc_response_not_sent method=%s", (method,), None
     return logging.getLogger().isEnabledFor(record.levelno)
 
 

@@ -176,9 +176,9 @@ class Reflection:
 
     async def info(self, requests: AsyncIterator[Any], _: object) -> AsyncIterator[Any]:
         async for request in requests:
-            yield self.answer(request)
+            yield self.response(request)
 
-    def answer(self, request: Any) -> Any:
+    def response(self, request: Any) -> Any:
         response = _ReflectionResponse(valid_host=request.host, original_request=request)
         kind = request.WhichOneof("message")
         try:

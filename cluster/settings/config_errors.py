@@ -16,11 +16,11 @@ from ...proto.errors import KafkaConfigurationError
 T = TypeVar("T")
 
 
-class AlreadyToldError(KafkaConfigurationError):
+class AlreadyReportedError(KafkaConfigurationError):
     """Something depends on a setting that has a complaint, or all complaints are raised together."""
 
 
-class Complaints:
+class ConfigErrors:
     """The complaints about one file, and the names of the settings that have no value because of them."""
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Complaints:
         """Keeps the complaint of a check in this block, which is about the settings with these names."""
         try:
             yield
-        except AlreadyToldError:
+        except AlreadyReportedError:
             if not self._messages:
                 raise  # a bug: nothing has been told
             self.faulty.update(names)
@@ -49,4 +49,4 @@ class Complaints:
     def check(self) -> None:
         """:raises KafkaConfigurationError: there are complaints; names all of them"""
         if self._messages:
-            raise AlreadyToldError("\n".join(self._messages))
+            raise AlreadyReportedError("\n".join(self._messages))

@@ -17,7 +17,7 @@ from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
-from .config_errors import Complaints
+from .config_errors import ConfigErrors
 from .node_network_keys import KEY_STORE
 
 CONTROLLER_LISTENER: Final = "CONTROLLER"
@@ -105,7 +105,7 @@ class Translation:
 
 
 def from_kafka(
-    properties: Mapping[str, str], roles: frozenset[str], complaints: Complaints | None = None
+    properties: Mapping[str, str], roles: frozenset[str], complaints: ConfigErrors | None = None
 ) -> Translation:
     """Translates the settings of a node with these roles: "broker", "controller" or both.
 
@@ -115,7 +115,7 @@ def from_kafka(
 
     :raises KafkaConfigurationError: a setting of Kafka has a value that Klamm cannot follow
     """
-    told = Complaints() if complaints is None else complaints
+    told = ConfigErrors() if complaints is None else complaints
     found = dict(properties)
     remarks: list[str] = []
     for kafkas, own in _RENAMED.items():
@@ -145,7 +145,7 @@ def from_kafka(
     return Translation(found, tuple(remarks))
 
 
-def _translate_times(found: dict[str, str], complaints: Complaints) -> None:
+def _translate_times(found: dict[str, str], complaints: ConfigErrors) -> None:
     for own, others in _TIMES:
         for name, unit_ms in others:
             text = found.pop(name, None)

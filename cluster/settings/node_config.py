@@ -23,7 +23,7 @@ from enum import Enum
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from ...proto.errors import KafkaConfigurationError
-from .config_errors import AlreadyToldError, Complaints
+from .config_errors import AlreadyReportedError, ConfigErrors
 
 T = TypeVar("T")
 
@@ -76,9 +76,9 @@ class ConfigValues:
         self._given = given
 
     def __getitem__(self, key: NodeConfigKey[T]) -> T:
-        """The value of a key that the definition declares. :raises AlreadyToldError: the file's value is not valid"""
+        """The value of a key that the definition declares. :raises AlreadyReportedError: its value is not valid"""
         if key.name not in self._values:
-            raise AlreadyToldError(f"{key.name} is not valid")
+            raise AlreadyReportedError(f"{key.name} is not valid")
         value: T = self._values[key.name]
         return value
 
@@ -103,14 +103,14 @@ class ConfigDefinition:
         """True if a file of this role may have the key."""
         return name in self.keys or name.startswith(self.prefixes)
 
-    def resolve(self, properties: Mapping[str, str], complaints: Complaints | None = None) -> ConfigValues:
+    def resolve(self, properties: Mapping[str, str], complaints: ConfigErrors | None = None) -> ConfigValues:
         """Reads each property by its key and fills in the defaults.
 
         With `complaints`, it adds its own to them. The caller then has to check them.
 
         :raises KafkaConfigurationError: unknown keys, missing ones, and values that are not valid; names all of them
         """
-        found = Complaints() if complaints is None else complaints
+        found = ConfigErrors() if complaints is None else complaints
         with found.about():
             self.check_names(properties)
         values: dict[str, Any] = {}

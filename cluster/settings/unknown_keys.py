@@ -40,7 +40,7 @@ _IN_CONTROLLERS_FILES: Final = (
 _OF_TOPICS: Final = f"set it on a topic, or as {_CLUSTER_DEFAULT}"
 _CONTROLLERS_FOLDER: Final = "use metadata.log.dir for the directory of a controller"
 
-_ANSWERS_OF_ROLE: Final = {
+_RESPONSES_OF_ROLE: Final = {
     "broker": {
         "default.replication.factor": _IN_CONTROLLERS_FILES,
         "num.partitions": _IN_CONTROLLERS_FILES,
@@ -122,28 +122,28 @@ before (`kafka_properties.py`).
 
 def unknown_keys_message(unknown: Iterable[str], known: Collection[str], role: str) -> str:
     """One line for a single key, otherwise one line per answer. `role` is "broker", "controller", or "" for both."""
-    by_answer: dict[str, list[str]] = {}
+    by_response: dict[str, list[str]] = {}
     for name in unknown:
-        by_answer.setdefault(_answer(name, role) or _guess(name, known), []).append(name)
+        by_response.setdefault(_response(name, role) or _guess(name, known), []).append(name)
     lines = [
-        answer if answer.startswith("unknown key ") else f"{', '.join(names)}: {answer}"
-        for answer, names in by_answer.items()
+        response if response.startswith("unknown key ") else f"{', '.join(names)}: {response}"
+        for response, names in by_response.items()
     ]
     if len(lines) == 1:
         return lines[0]
-    count = sum(map(len, by_answer.values()))
+    count = sum(map(len, by_response.values()))
     return "\n  ".join((f"{count} keys are not settings of a {role or 'node'}:", *lines))
 
 
 def belongs_to_other_role(name: str, role: str) -> bool:
     """True if a node that is only a broker, or only a controller, has no use for this setting."""
-    only_cluster_wide = role == "broker" and _ANSWERS_OF_ROLE[role].get(name) == _IN_CONTROLLERS_FILES
+    only_cluster_wide = role == "broker" and _RESPONSES_OF_ROLE[role].get(name) == _IN_CONTROLLERS_FILES
     return only_cluster_wide or name.startswith(_BEGINNINGS_OF_OTHER_ROLE[role])
 
 
-def _answer(name: str, role: str) -> str | None:
+def _response(name: str, role: str) -> str | None:
     """What to write instead of a key of Kafka or of the other role; None if it is neither."""
-    of_role = _ANSWERS_OF_ROLE.get(role, {}).get(name)
+    of_role = _RESPONSES_OF_ROLE.get(role, {}).get(name)
     if of_role is not None:
         return of_role
     if name.startswith("listener.name."):

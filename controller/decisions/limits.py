@@ -15,9 +15,9 @@ ENDPOINTS_PER_BROKER_MAX: Final = 16
 NAME_LENGTH_MAX: Final = 255
 """For hosts, racks and listener names."""
 
-ANSWERS_MAX: Final = 10_000
+RESPONSES_MAX: Final = 10_000
 """Remembered responses, for commands that are sent again."""
-ANSWERS_BYTES_MAX: Final = 16 * 1024 * 1024
+RESPONSES_BYTES_MAX: Final = 16 * 1024 * 1024
 REQUEST_ID_LENGTH_MAX: Final = 64
 
 PRODUCER_ID_BLOCK_SIZE: Final = 1_000

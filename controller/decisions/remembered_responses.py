@@ -12,13 +12,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from .limits import ANSWERS_BYTES_MAX, ANSWERS_MAX
+from .limits import RESPONSES_BYTES_MAX, RESPONSES_MAX
 
 _PIECE_SIZE: Final = 128
 
 
 @dataclass(frozen=True, slots=True)
-class RememberedAnswers:
+class RememberedResponses:
     """Request ids and responses, oldest first."""
 
     pieces: tuple[dict[bytes, bytes], ...] = ()  # never empty, never changed in place
@@ -26,11 +26,11 @@ class RememberedAnswers:
     size_bytes: int = 0  # ids and responses
 
     @classmethod
-    def of(cls, answers: Iterable[tuple[bytes, bytes]]) -> RememberedAnswers:
+    def of(cls, responses: Iterable[tuple[bytes, bytes]]) -> RememberedResponses:
         """Creates it from responses, oldest first."""
         remembered = cls()
-        for request_id, response in answers:
-            remembered = remembered.with_answer(request_id, response)
+        for request_id, response in responses:
+            remembered = remembered.with_response(request_id, response)
         return remembered
 
     def __len__(self) -> int:
@@ -41,7 +41,7 @@ class RememberedAnswers:
             yield from piece.items()
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, RememberedAnswers) and list(self) == list(other)
+        return isinstance(other, RememberedResponses) and list(self) == list(other)
 
     def __hash__(self) -> int:
         return hash((self.count, self.size_bytes))
@@ -53,7 +53,7 @@ class RememberedAnswers:
                 return piece[request_id]
         return None
 
-    def with_answer(self, request_id: bytes, response: bytes) -> RememberedAnswers:
+    def with_response(self, request_id: bytes, response: bytes) -> RememberedResponses:
         """Returns a copy with one more response, whose id must be new. Drops the oldest if there are too many or too
         large.
         """
@@ -64,16 +64,16 @@ class RememberedAnswers:
             pieces.append({request_id: response})
         count = self.count + 1
         size_bytes = self.size_bytes + len(request_id) + len(response)
-        if count > ANSWERS_MAX or size_bytes > ANSWERS_BYTES_MAX:
+        if count > RESPONSES_MAX or size_bytes > RESPONSES_BYTES_MAX:
             first = dict(pieces[0])
-            while count > ANSWERS_MAX or size_bytes > ANSWERS_BYTES_MAX:
+            while count > RESPONSES_MAX or size_bytes > RESPONSES_BYTES_MAX:
                 if not first:
                     pieces.pop(0)
                     if not pieces:
-                        return RememberedAnswers()  # one response exceeds the limit
+                        return RememberedResponses()  # one response exceeds the limit
                     first = dict(pieces[0])
                 oldest = next(iter(first))
                 size_bytes -= len(oldest) + len(first.pop(oldest))
                 count -= 1
             pieces[0:1] = [first] if first else []
-        return RememberedAnswers(tuple(pieces), count, size_bytes)
+        return RememberedResponses(tuple(pieces), count, size_bytes)

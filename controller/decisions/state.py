@@ -20,7 +20,7 @@ from ...cluster.invariant import InvariantError
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId, MetadataOffset, TopicId
-from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord, RememberedAnswer
+from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord, RememberedResponse
 from ..raft.contract import WAY_OUT, StateError
 from .activation import decide_allocate_producer_ids, decide_become_controller
 from .alter_partition import decide_alter_partition
@@ -39,7 +39,7 @@ from .features import decide_update_features
 from .limits import COMMAND_BYTES_MAX, REQUEST_ID_LENGTH_MAX
 from .partitions import decide_create_partitions
 from .reassignment import decide_alter_partition_reassignments
-from .remembered_responses import RememberedAnswers
+from .remembered_responses import RememberedResponses
 from .replica_failed import decide_replica_failed
 from .result import ControllerResult, refused
 from .security import (
@@ -127,14 +127,14 @@ class ControllerState:
     """The state after all commands so far."""
 
     image: MetadataImage
-    answers: RememberedAnswers
+    responses: RememberedResponses
     last_time_ms: int  # the latest time of a command; never decreases
     decision_version: int = 0  # the newest version of a command so far
 
     @classmethod
     def empty(cls) -> ControllerState:
         """The state before the first command."""
-        return cls(MetadataImage.empty(), RememberedAnswers(), 0)
+        return cls(MetadataImage.empty(), RememberedResponses(), 0)
 
     def snapshot(self) -> bytes:
         """Returns the state as bytes, from which `restore` makes exactly the same state."""
@@ -142,8 +142,8 @@ class ControllerState:
             format=SNAPSHOT_FORMAT,
             end_offset=self.image.end_offset,
             records=self.image.to_records(),
-            answers=[
-                RememberedAnswer(request_id=request_id, response=response) for request_id, response in self.answers
+            responses=[
+                RememberedResponse(request_id=request_id, response=response) for request_id, response in self.responses
             ],
             last_time_ms=self.last_time_ms,
             decision_version=self.decision_version,
@@ -166,8 +166,8 @@ class ControllerState:
             image = MetadataImage.empty().replay(snapshot.records, MetadataOffset(snapshot.end_offset))
         except (DecodeError, InvariantError, LookupError, ValueError) as error:
             raise StateError(f"the snapshot is damaged: {error}. {WAY_OUT}") from error
-        answers = RememberedAnswers.of((answer.request_id, answer.response) for answer in snapshot.answers)
-        return cls(image, answers, snapshot.last_time_ms, snapshot.decision_version)
+        responses = RememberedResponses.of((response.request_id, response.response) for response in snapshot.responses)
+        return cls(image, responses, snapshot.last_time_ms, snapshot.decision_version)
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +193,7 @@ def apply(state: ControllerState, command: bytes) -> Applied:
     if parsed.decision_version > CURRENT:  # other controllers may decide it differently
         newer = replace(state, decision_version=parsed.decision_version)
         return _unchanged(newer, refused(ErrorCode.UNSUPPORTED_VERSION, "the command is of a newer version of Klamm"))
-    remembered = state.answers.get(parsed.request_id) if parsed.request_id else None
+    remembered = state.responses.get(parsed.request_id) if parsed.request_id else None
     if remembered is not None:
         return Applied(state, (), CommandResponse.FromString(remembered))
     refusal = _refusal(state, parsed)
@@ -237,12 +237,12 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
         logger.exception("command_failed command=%s end_offset=%d", kind, state.image.end_offset)
         return _unchanged(state, refused(ErrorCode.UNKNOWN_SERVER_ERROR, f"{kind} failed; see the controllers' logs"))
     response = _completed(image, result.response)
-    answers = state.answers
+    responses = state.responses
     if command.request_id and response.error_code != ErrorCode.NOT_CONTROLLER:
-        answers = answers.with_answer(command.request_id, response.SerializeToString(deterministic=True))
+        responses = responses.with_response(command.request_id, response.SerializeToString(deterministic=True))
     last_time_ms = max(state.last_time_ms, command.time_ms)
     version = max(state.decision_version, command.decision_version)
-    return Applied(ControllerState(image, answers, last_time_ms, version), result.records, response)
+    return Applied(ControllerState(image, responses, last_time_ms, version), result.records, response)
 
 
 def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> MetadataImage:

@@ -49,7 +49,7 @@ def encode_message(message: Mapping[str, Any], sender_id: NodeId) -> RaftMessage
     raise ValueError(f"a message of type {kind} must not be sent")
 
 
-def encode_answer(
+def encode_response(
     sender_id: NodeId,
     *,
     term: int,
@@ -60,7 +60,7 @@ def encode_answer(
     directory_id: bytes = b"",
 ) -> RaftMessage:
     """Returns the response to an AppendEntries or InstallSnapshot of `term`."""
-    answer = NextNodeIndex(
+    response = NextNodeIndex(
         term=term,
         next_node_index=next_index,
         reset=reset,
@@ -68,7 +68,7 @@ def encode_answer(
         learner_id=learner_id,
         directory_id=directory_id,
     )
-    return RaftMessage(sender_id=sender_id, next_node_index=answer)
+    return RaftMessage(sender_id=sender_id, next_node_index=response)
 
 
 def decode_append(message: AppendEntries) -> Append:

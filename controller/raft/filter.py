@@ -58,7 +58,7 @@ class Deliver:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """Nothing must be added or truncated. Holds the response, and the limit of the commit index."""
 
     next_index: int
@@ -67,14 +67,14 @@ class Answer:
     commit_index: int
 
 
-def filter_append(append: Append, log: LogView, commit_index: int) -> Deliver | Answer:
+def filter_append(append: Append, log: LogView, commit_index: int) -> Deliver | Response:
     """Decides about an AppendEntries of the current term."""
     if append.previous_index is None:
-        return Answer(log.last_index + 1, success=False, reset=True, commit_index=commit_index)
+        return Response(log.last_index + 1, success=False, reset=True, commit_index=commit_index)
     safe_commit_index = min(append.commit_index, append.end_index)
     if append.end_index <= commit_index:
         _require_agreement(append, log, commit_index)
-        return Answer(append.end_index + 1, success=True, reset=False, commit_index=commit_index)
+        return Response(append.end_index + 1, success=True, reset=False, commit_index=commit_index)
     if append.previous_index <= commit_index:
         # The leader has every committed entry (leader completeness), so those need no check.
         _require_agreement(append, log, commit_index)
@@ -92,7 +92,7 @@ def filter_append(append: Append, log: LogView, commit_index: int) -> Deliver | 
             return Deliver(
                 Append(rest.term, safe_commit_index, before, rest.previous_term, rest.entries, rest.admit_learner_id)
             )
-    return Answer(append.end_index + 1, success=True, reset=False, commit_index=safe_commit_index)
+    return Response(append.end_index + 1, success=True, reset=False, commit_index=safe_commit_index)
 
 
 def covers_snapshot(last_index: int, last_term: int, log: LogView, commit_index: int) -> bool:
@@ -100,14 +100,14 @@ def covers_snapshot(last_index: int, last_term: int, log: LogView, commit_index:
     return last_index <= commit_index or log.term_at(last_index) == last_term
 
 
-def _mismatch(previous_index: int, held_term: int | None, log: LogView, commit_index: int) -> Answer:
+def _mismatch(previous_index: int, held_term: int | None, log: LogView, commit_index: int) -> Response:
     """Asks for the entries after the last one that may match. That takes one round trip per term, not per entry."""
     if held_term is None:
-        return Answer(log.last_index + 1, success=False, reset=True, commit_index=commit_index)
+        return Response(log.last_index + 1, success=False, reset=True, commit_index=commit_index)
     index = previous_index
     while index - 1 > commit_index and log.term_at(index - 1) == held_term:
         index -= 1
-    return Answer(index, success=False, reset=True, commit_index=commit_index)
+    return Response(index, success=False, reset=True, commit_index=commit_index)
 
 
 def _from(append: Append, previous_index: int, previous_term: int) -> Append:

@@ -292,7 +292,7 @@ class HardenedRaft(RaftMessages):
         success: bool = False,
     ) -> None:
         next_index = self._journal.last_index + 1 if nextNodeIdx is None else nextNodeIdx
-        self._answer(node, next_index=next_index, success=success, reset=reset)
+        self._respond(node, next_index=next_index, success=success, reset=reset)
 
     def _SyncObj__applyLogEntries(self) -> bool:
         began: float | None = None

@@ -191,14 +191,14 @@ class RaftMembership:
             elif observer.asked_at <= now - self._config.heartbeat_interval_ms / 1000:
                 self._serve(self._node_of(node_id), observer)
 
-    def _on_observer_answer(self, node: Any, answer: NextNodeIndex, next_index: int) -> None:
+    def _on_observer_response(self, node: Any, response: NextNodeIndex, next_index: int) -> None:
         observer = self.observers.get(node.id)
-        if observer is None or observer.voter.directory_id != answer.directory_id:
+        if observer is None or observer.voter.directory_id != response.directory_id:
             return  # it announces itself if it hears nothing
-        observer.is_learner = bool(answer.learner_id)
+        observer.is_learner = bool(response.learner_id)
         observer.heard_at, observer.asked_at = self._now(), float("-inf")
         observer.next_index = next_index
-        if answer.success:
+        if response.success:
             observer.match_index = max(observer.match_index, next_index - 1)
         if next_index <= self._SyncObj__raftCommitIndex:
             self._serve(node, observer)

@@ -19,7 +19,7 @@ from ...proto.raft_pb2 import (
     TimeoutNow,
     VoteGranted,
 )
-from .codec import MalformedRaftMessageError, decode_append, decode_part, encode_answer
+from .codec import MalformedRaftMessageError, decode_append, decode_part, encode_response
 from .contract import NO_OP, Entry
 from .filter import Append, Deliver, covers_snapshot, filter_append
 from .membership import CANDIDATE, FOLLOWER, LEADER, RaftMembership
@@ -87,14 +87,14 @@ class RaftMessages(RaftMembership):
             elif kind == "timeout_now":
                 self._on_timeout_now(node, message.timeout_now)
             elif kind == "next_node_index":
-                self._on_answer(node, message.next_node_index)
+                self._on_response(node, message.next_node_index)
         except MalformedRaftMessageError as error:
             logger.error("raft_message_malformed sender=%d kind=%s error=%s", sender, kind, error)
 
     def _on_append(self, node: Any, message: AppendEntries) -> None:
         append = decode_append(message)
         if append.term < self._SyncObj__raftCurrentTerm:
-            self._answer(node, next_index=1, success=False, reset=False)  # the term in it deposes the sender
+            self._respond(node, next_index=1, success=False, reset=False)  # the term in it deposes the sender
             return
         self._heard_leader()
         verdict = filter_append(append, self._journal, self._SyncObj__raftCommitIndex)
@@ -103,7 +103,7 @@ class RaftMessages(RaftMembership):
             self.adopt_voters()
         else:
             self._follow(node, append.term, verdict.commit_index)
-            self._answer(node, next_index=verdict.next_index, success=verdict.success, reset=verdict.reset)
+            self._respond(node, next_index=verdict.next_index, success=verdict.success, reset=verdict.reset)
         matches = isinstance(verdict, Deliver) or verdict.success
         if matches and append.admit_learner_id:
             self._maybe_admit(node, append)
@@ -111,17 +111,17 @@ class RaftMessages(RaftMembership):
     def _on_snapshot_part(self, node: Any, message: InstallSnapshot) -> None:
         part = decode_part(message)
         if message.term < self._SyncObj__raftCurrentTerm:
-            self._answer(node, next_index=1, success=False, reset=False)
+            self._respond(node, next_index=1, success=False, reset=False)
             return
         self._heard_leader()
         self._follow(node, message.term, self._SyncObj__raftCommitIndex)
         if covers_snapshot(part.last_index, part.last_term, self._journal, self._SyncObj__raftCommitIndex):
             self._follow(node, message.term, part.last_index)
-            self._answer(node, next_index=part.last_index + 1, success=True, reset=True)
+            self._respond(node, next_index=part.last_index + 1, success=True, reset=True)
             return
         snapshot = self._assembler.add(node.id, part)
         if snapshot is None:
-            self._answer(node, next_index=self._journal.last_index + 1, success=False, reset=False)
+            self._respond(node, next_index=self._journal.last_index + 1, success=False, reset=False)
             return
         logger.info("snapshot_received leader=%d last_index=%d", node.id, part.last_index)
         serialized = {"type": "append_entries", "term": message.term, "commit_index": part.last_index}
@@ -144,13 +144,13 @@ class RaftMessages(RaftMembership):
                 request.last_log_term, request.last_log_index, self._journal.last_term, self._journal.last_index
             )
         )
-        answer = VoteGranted(
+        response = VoteGranted(
             term=request.term if granted else term,
             pre_vote=True,
             refused=not granted,
             directory_id=self._folder.directory_id,
         )
-        self.outbox.append((node.id, RaftMessage(sender_id=self._self_id, vote_granted=answer)))
+        self.outbox.append((node.id, RaftMessage(sender_id=self._self_id, vote_granted=response)))
 
     def _on_vote(self, node: Any, vote: VoteGranted) -> None:
         if not self.voters.has(node.id, vote.directory_id):
@@ -174,37 +174,37 @@ class RaftMessages(RaftMembership):
             self._SyncObj__raftElectionDeadline = float("-inf")  # the next tick campaigns
             self._SyncObj__transferInProgress = True  # an append that arrives before that does not change the deadline
 
-    def _on_answer(self, node: Any, answer: NextNodeIndex) -> None:
-        if self._maybe_step_down(answer.term) or answer.term < self._SyncObj__raftCurrentTerm:
+    def _on_response(self, node: Any, response: NextNodeIndex) -> None:
+        if self._maybe_step_down(response.term) or response.term < self._SyncObj__raftCurrentTerm:
             return  # a response to an append of another term
         if self._SyncObj__raftState != LEADER:
             return
-        next_index = min(max(answer.next_node_index, 2), self._journal.last_index + 1)
-        is_learner = bool(answer.learner_id) and node in self._SyncObj__otherNodes
-        if not is_learner and not self.voters.has(node.id, answer.directory_id):
-            self._on_observer_answer(node, answer, next_index)
+        next_index = min(max(response.next_node_index, 2), self._journal.last_index + 1)
+        is_learner = bool(response.learner_id) and node in self._SyncObj__otherNodes
+        if not is_learner and not self.voters.has(node.id, response.directory_id):
+            self._on_observer_response(node, response, next_index)
             return
-        if answer.reset:
+        if response.reset:
             self._sent_index = 0  # send the requested entries at once
         if is_learner:
-            self._on_learner_answer(node, answer, next_index)
+            self._on_learner_response(node, response, next_index)
             return
         self._learners.forget(node.id)
         self._excused.discard(node)
-        progress = {"next_node_idx": next_index, "reset": answer.reset, "success": answer.success}
+        progress = {"next_node_idx": next_index, "reset": response.reset, "success": response.success}
         self._pass_on(node, {"type": "next_node_idx"} | progress)
 
-    def _on_learner_answer(self, node: Any, answer: NextNodeIndex, next_index: int) -> None:
+    def _on_learner_response(self, node: Any, response: NextNodeIndex, next_index: int) -> None:
         """A learner gets entries, but counts neither for a commit nor for the majority that the leader must reach."""
         self._SyncObj__raftMatchIndex[node] = 0
-        if self._learners.is_new(node.id, answer.learner_id):
+        if self._learners.is_new(node.id, response.learner_id):
             target = self._journal.last_index + 1
             self._journal.add(NO_OP, target, self._SyncObj__raftCurrentTerm)
-            self._learners.add(node.id, answer.learner_id, target)
-            logger.info("learner_heard node=%d term=%d target_index=%d", node.id, answer.term, target)
-        if answer.reset:
+            self._learners.add(node.id, response.learner_id, target)
+            logger.info("learner_heard node=%d term=%d target_index=%d", node.id, response.term, target)
+        if response.reset:
             self._SyncObj__raftNextIndex[node] = next_index
-        if answer.success:
+        if response.success:
             self._SyncObj__raftNextIndex[node] = max(self._SyncObj__raftNextIndex[node], next_index)
             self._learners.acked(node.id, next_index - 1)
 
@@ -239,8 +239,8 @@ class RaftMessages(RaftMembership):
         silence = self._now() - self._leader_heard_at
         return self._SyncObj__raftState == LEADER or silence < self._config.election_timeout_ms_min / 1000
 
-    def _answer(self, node: Any, *, next_index: int, success: bool, reset: bool) -> None:
-        message = encode_answer(
+    def _respond(self, node: Any, *, next_index: int, success: bool, reset: bool) -> None:
+        message = encode_response(
             self._self_id,
             term=self._SyncObj__raftCurrentTerm,
             next_index=next_index,

@@ -222,13 +222,13 @@ class RaftNode:
         """
         if self._core is None or self._loop is None:
             raise NotRaftLeaderError(None)
-        answer: asyncio.Future[bytes] = self._loop.create_future()
+        response: asyncio.Future[bytes] = self._loop.create_future()
         core = self._core
-        index = core.propose(command, partial(_complete, answer))
+        index = core.propose(command, partial(_complete, response))
         self._schedule_step()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                return await answer
+                return await response
         except TimeoutError:
             raise OutcomeUnknownError(f"entry {index} was not committed within {timeout_ms} ms") from None
         finally:
@@ -254,13 +254,13 @@ class RaftNode:
         """
         if self._core is None or self._loop is None:
             raise NotRaftLeaderError(None)
-        answer: asyncio.Future[bytes] = self._loop.create_future()
+        response: asyncio.Future[bytes] = self._loop.create_future()
         core = self._core
-        core.change_voters(change, partial(_complete, answer))
+        core.change_voters(change, partial(_complete, response))
         self._schedule_step()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                await answer
+                await response
         except TimeoutError:
             raise OutcomeUnknownError(f"the change was not committed within {timeout_ms} ms") from None
         finally:
@@ -392,7 +392,7 @@ class RaftNode:
         try:
             self._send(self._core.tick())
             if self._core.is_synced:
-                self._send_answers()
+                self._send_responses()
             else:
                 self._loop.call_soon(self._sync)  # after sending, so that all disks work at once
             if self._reached != (self._core.voters, self._core.met):
@@ -405,11 +405,11 @@ class RaftNode:
 
     def _sync(self) -> None:
         try:
-            self._send_answers()
+            self._send_responses()
         except Exception as error:  # noqa: BLE001 - as in _step
             self._fail(error)
 
-    def _send_answers(self) -> None:
+    def _send_responses(self) -> None:
         if self._core is not None:
             self._send(self._core.sync())
 
@@ -511,13 +511,13 @@ def cluster_token(quorum_id: str, voters: Collection[NodeId]) -> str:
     return f"{quorum_id}/{','.join(str(voter) for voter in sorted(voters))}"
 
 
-def _complete(answer: asyncio.Future[bytes], result: bytes | Exception) -> None:
-    if answer.done():
+def _complete(response: asyncio.Future[bytes], result: bytes | Exception) -> None:
+    if response.done():
         return
     if isinstance(result, Exception):
-        answer.set_exception(result)
+        response.set_exception(result)
     else:
-        answer.set_result(result)
+        response.set_result(result)
 
 
 def make_core(

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 ACTIONS: Final = ("kill", "pause", "resume", "cut off", "reconnect", "start")
 _LOG_END: Final = "kafka_log_log_logendoffset"
 _LEADER: Final = "kafka_topic_partition_leader"
-_ANSWER_S_MAX: Final = 0.5
+_RESPONSE_S_MAX: Final = 0.5
 _START_S_MAX: Final = 600.0
 
 
@@ -92,7 +92,7 @@ class StandingNodes(LocalNodes):
 def _replicas_at(url: str) -> Replicas:
     """Reads what one broker says in its metrics. Empty if it does not answer."""
     try:
-        with urllib.request.urlopen(url, timeout=_ANSWER_S_MAX) as response:
+        with urllib.request.urlopen(url, timeout=_RESPONSE_S_MAX) as response:
             lines = response.read().decode().splitlines()
     except (OSError, HTTPException):  # it is down, or was killed while it answered
         return Replicas()

@@ -87,10 +87,10 @@ def encoded(text: str) -> bytes:
 REFUSALS: Final = (ClusterAuthorizationFailedError, GroupAuthorizationFailedError, TopicAuthorizationFailedError)
 
 
-async def if_allowed(answer: Awaitable[Item]) -> Item | None:
+async def if_allowed(response: Awaitable[Item]) -> Item | None:
     """A part of a page that some visitors may not see: then it is None, and the rest of the page is shown."""
     try:
-        return await answer
+        return await response
     except REFUSALS:
         return None
 

@@ -19,14 +19,14 @@ def main() -> int:
     connection = HTTPConnection("127.0.0.1", int(listener.rpartition(":")[2]), timeout=_SECONDS)
     try:
         connection.request("GET", "/readyz")
-        answer = connection.getresponse()
-        print(answer.read().decode().strip())
+        response = connection.getresponse()
+        print(response.read().decode().strip())
     except (OSError, HTTPException) as error:
         print(f"no answer: {error}")
         return 1
     finally:
         connection.close()
-    return 0 if answer.status == 200 else 1
+    return 0 if response.status == 200 else 1
 
 
 if __name__ == "__main__":

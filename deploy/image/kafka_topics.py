@@ -50,13 +50,13 @@ async def _run(given: argparse.Namespace) -> int:
     await admin.start()
     try:
         if given.action == "create":
-            answer = await admin.create_topics([_new_topic(name, given) for name in given.topic])
+            response = await admin.create_topics([_new_topic(name, given) for name in given.topic])
             skipped = aiokafka.errors.TopicAlreadyExistsError if given.if_not_exists else None
-            return _report("Created", [error[:2] for error in answer.topic_errors], skipped)
+            return _report("Created", [error[:2] for error in response.topic_errors], skipped)
         if given.action == "delete":
-            answer = await admin.delete_topics(given.topic)
+            response = await admin.delete_topics(given.topic)
             skipped = aiokafka.errors.UnknownTopicOrPartitionError if given.if_exists else None
-            return _report("Deleted", answer.topic_error_codes, skipped)
+            return _report("Deleted", response.topic_error_codes, skipped)
         if given.action == "list":
             print(*sorted(await admin.list_topics()), sep="\n")
             return 0

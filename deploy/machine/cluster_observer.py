@@ -33,11 +33,11 @@ LATEST_TIMESTAMP: Final = -1
 T = TypeVar("T")
 
 
-def newest(answers: Iterable[DescribeQuorumResponse]) -> DescribeQuorumResponse | None:
+def newest(responses: Iterable[DescribeQuorumResponse]) -> DescribeQuorumResponse | None:
     """Returns the response with the newest epoch, preferably that of the active controller."""
     return max(
-        answers,
-        key=lambda answer: (answer.controller_epoch, answer.controller_id == answer.active_controller_id),
+        responses,
+        key=lambda response: (response.controller_epoch, response.controller_id == response.active_controller_id),
         default=None,
     )
 
@@ -72,16 +72,16 @@ class ClusterObserver:
     def ask_broker(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeClusterResponse | None:
         """Returns the cluster as this broker sees it, or None if it does not respond."""
         call = BrokerStub(self._channel(spec)).DescribeCluster
-        return _answer(lambda: call(DescribeClusterRequest(), timeout=timeout_s))
+        return _response(lambda: call(DescribeClusterRequest(), timeout=timeout_s))
 
     def ask_controller(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeQuorumResponse | None:
         """Returns the quorum as this controller sees it, or None if it does not respond."""
         call = ControllerStub(self._channel(spec)).DescribeQuorum
-        return _answer(lambda: call(DescribeQuorumRequest(), timeout=timeout_s))
+        return _response(lambda: call(DescribeQuorumRequest(), timeout=timeout_s))
 
     def cluster(self) -> DescribeClusterResponse | None:
         """Returns the cluster as the broker with the newest metadata sees it."""
-        return max(self.brokers(), key=lambda answer: answer.metadata_end_offset, default=None)
+        return max(self.brokers(), key=lambda response: response.metadata_end_offset, default=None)
 
     def brokers(self) -> list[DescribeClusterResponse]:
         """Returns the responses of all brokers that respond."""
@@ -89,8 +89,8 @@ class ClusterObserver:
 
     def controllers(self) -> dict[int, DescribeQuorumResponse]:
         """Returns the responses of all controllers that respond, by id."""
-        answers = (self.ask_controller(spec) for spec in self._running(self._layout.controllers))
-        return {answer.controller_id: answer for answer in _present(answers)}
+        responses = (self.ask_controller(spec) for spec in self._running(self._layout.controllers))
+        return {response.controller_id: response for response in _present(responses)}
 
     def quorum(self) -> DescribeQuorumResponse | None:
         """Returns the quorum as the controller with the newest epoch sees it, preferably the active one."""
@@ -115,15 +115,15 @@ class ClusterObserver:
         request = MetadataRequest(topics=topics or (), all_topics=topics is None)
 
         def ask(spec: NodeSpec) -> MetadataResponse | None:
-            return _answer(lambda: BrokerStub(self._channel(spec)).GetMetadata(request, timeout=CALL_SECONDS))
+            return _response(lambda: BrokerStub(self._channel(spec)).GetMetadata(request, timeout=CALL_SECONDS))
 
-        answers = (ask(spec) for spec in self._running(self._layout.brokers))
-        return max(_present(answers), key=lambda answer: answer.metadata_end_offset, default=None)
+        responses = (ask(spec) for spec in self._running(self._layout.brokers))
+        return max(_present(responses), key=lambda response: response.metadata_end_offset, default=None)
 
     def topic(self, name: str) -> TopicDescription | None:
         """Returns one topic, or None if no broker responds or knows it."""
-        answer = self.metadata([name])
-        described = [topic for topic in answer.topics if topic.name == name] if answer else []
+        response = self.metadata([name])
+        described = [topic for topic in response.topics if topic.name == name] if response else []
         return described[0] if described and described[0].error_code == 0 else None
 
     def high_watermarks(self, topic: TopicDescription) -> dict[int, int]:
@@ -145,13 +145,13 @@ class ClusterObserver:
                     if partition.leader_id == leader_id
                 ]
             )
-            answer = self._list_offsets(spec, request)
-            if answer is not None:
-                found.update({p.partition: p.offset for p in answer.partitions if p.error_code == 0})
+            response = self._list_offsets(spec, request)
+            if response is not None:
+                found.update({p.partition: p.offset for p in response.partitions if p.error_code == 0})
         return found
 
     def _list_offsets(self, spec: NodeSpec, request: ListOffsetsRequest) -> ListOffsetsResponse | None:
-        return _answer(lambda: BrokerStub(self._channel(spec)).ListOffsets(request, timeout=CALL_SECONDS))
+        return _response(lambda: BrokerStub(self._channel(spec)).ListOffsets(request, timeout=CALL_SECONDS))
 
     def _running(self, specs: Iterable[NodeSpec]) -> list[NodeSpec]:
         return [spec for spec in specs if self._is_running(spec)]
@@ -164,7 +164,7 @@ class ClusterObserver:
         return self._channels[spec.name]
 
 
-def _answer(call: Callable[[], T]) -> T | None:
+def _response(call: Callable[[], T]) -> T | None:
     try:
         return call()
     except grpc.RpcError:
@@ -173,5 +173,5 @@ def _answer(call: Callable[[], T]) -> T | None:
         return None  # the connection was closed because its node went down
 
 
-def _present(answers: Iterable[T | None]) -> list[T]:
-    return [answer for answer in answers if answer is not None]
+def _present(responses: Iterable[T | None]) -> list[T]:
+    return [response for response in responses if response is not None]

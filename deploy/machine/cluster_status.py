@@ -170,7 +170,7 @@ def _node_status(
     is_controller = spec.role == CONTROLLER
     broker = None if is_controller else _broker(spec, cluster)
     lag, is_leader = _raft(spec, controllers) if is_controller else (None, False)
-    answer = controllers.get(spec.node_id) if is_controller else None
+    response = controllers.get(spec.node_id) if is_controller else None
     return NodeStatus(
         node=spec.name,
         role=spec.role,
@@ -182,7 +182,7 @@ def _node_status(
         process=processes.state(spec).value,
         lag=lag,
         is_leader=is_leader,
-        voter=None if answer is None else answer.voter or _was_removed(spec, controllers),
+        voter=None if response is None else response.voter or _was_removed(spec, controllers),
         fenced=None if broker is None else broker.fenced,
         broker_epoch=None if broker is None else broker.broker_epoch,
         disk=None if broker is None else DISK_STATES.get(broker.disk.state),

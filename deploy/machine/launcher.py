@@ -30,7 +30,7 @@ PYTHON: Final = (sys.executable, "-P", "-m")
 _LOST_EXIT_CODE: Final = 0
 """As that of subprocess.Popen, if somebody else has waited for the process."""
 _POLL_SECONDS: Final = 0.005
-_ANSWER_SECONDS_MAX: Final = 60.0
+_RESPONSE_SECONDS_MAX: Final = 60.0
 """The first answer of a launcher takes as long as its imports."""
 
 
@@ -93,7 +93,7 @@ class _Launcher:
         self.state = state
         self.is_usable = True
         self._socket, theirs = socket.socketpair()
-        self._socket.settimeout(_ANSWER_SECONDS_MAX)
+        self._socket.settimeout(_RESPONSE_SECONDS_MAX)
         # The reaper of a cluster kills whatever has the cluster's token.
         environment = {name: value for name, value in environment.items() if name != TOKEN_VARIABLE}
         with theirs:
@@ -128,9 +128,9 @@ class _Launcher:
         output, told = os.fdopen(stdout, "rb"), os.fdopen(news, "rb")
         try:
             order.send(self._socket, stdout=their_stdout, stderr=log.fileno(), news=their_news)
-            answer = select.poll()  # select() fails in programs with more than 1024 open files
-            answer.register(told, select.POLLIN)
-            hangs = not answer.poll(_ANSWER_SECONDS_MAX * 1000)
+            response = select.poll()  # select() fails in programs with more than 1024 open files
+            response.register(told, select.POLLIN)
+            hangs = not response.poll(_RESPONSE_SECONDS_MAX * 1000)
         except OSError:
             hangs = True
         finally:

@@ -21,8 +21,8 @@ def poll(condition: Callable[[], T], *, deadline: float) -> T:
     """The first true answer, or the last false one when the deadline (monotonic clock) has passed."""
     while True:
         began = time.monotonic()
-        answer = condition()
+        response = condition()
         now = time.monotonic()
-        if answer or now >= deadline:
-            return answer
+        if response or now >= deadline:
+            return response
         time.sleep(min(max(PAUSE_SECONDS_MIN, PAUSE_PER_SECOND_ASKED * (now - began)), PAUSE_SECONDS_MAX))

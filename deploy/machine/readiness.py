@@ -47,9 +47,9 @@ def await_metadata(observer: ClusterObserver, *, deadline: float) -> None:
 
     :raises WaitTimeoutError: this is not the case by the deadline (monotonic clock)
     """
-    end = max((answer.metadata_end_offset for answer in observer.brokers()), default=0)
+    end = max((response.metadata_end_offset for response in observer.brokers()), default=0)
     _wait(
-        lambda: all(answer.metadata_end_offset >= end for answer in observer.brokers()),
+        lambda: all(response.metadata_end_offset >= end for response in observer.brokers()),
         deadline,
         "all brokers to know the change",
     )
@@ -61,8 +61,8 @@ def _has_leader(observer: ClusterObserver) -> bool:
 
 
 def _unfenced(spec: NodeSpec, observer: ClusterObserver) -> set[int]:
-    answer = observer.ask_broker(spec)
-    return {broker.broker_id for broker in answer.brokers if not broker.fenced} if answer is not None else set()
+    response = observer.ask_broker(spec)
+    return {broker.broker_id for broker in response.brokers if not broker.fenced} if response is not None else set()
 
 
 def _wait(condition: Callable[[], bool], deadline: float, what: str) -> None:

@@ -26,14 +26,14 @@ if TYPE_CHECKING:
     from ...proto.broker_pb2 import BrokerDescription
     from ...proto.controller_pb2 import QuorumNode
 
-ANSWER_MS: Final = 3000
-CONTROLLER_ANSWER_MS: Final = 1000
+RESPONSE_MS: Final = 3000
+CONTROLLER_RESPONSE_MS: Final = 1000
 UNREACHABLE: Final = "unreachable"
 SHUTTING_DOWN: Final = "shutting down"
 GRPC_LISTENER: Final = "GRPC"
 KAFKA_LISTENER: Final = "KAFKA"
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 
 def remote_status(bootstrap_servers: str) -> ClusterStatus:
@@ -43,7 +43,7 @@ def remote_status(bootstrap_servers: str) -> ClusterStatus:
     :raises KafkaConfigurationError: they are not given as host:port,...
     """
     config = admin_config(
-        {"bootstrap_servers": bootstrap_servers, "client_id": "klamm-status", "request_timeout_ms": ANSWER_MS}
+        {"bootstrap_servers": bootstrap_servers, "client_id": "klamm-status", "request_timeout_ms": RESPONSE_MS}
     )
 
     async def ask() -> ClusterStatus:
@@ -59,25 +59,25 @@ def remote_status(bootstrap_servers: str) -> ClusterStatus:
 async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatus:
     await client.refresh()
     first: DescribeClusterResponse = await client.call_any(
-        "DescribeCluster", DescribeClusterRequest(), 2 * ANSWER_MS, attempt_ms=ANSWER_MS
+        "DescribeCluster", DescribeClusterRequest(), 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS
     )
 
     async def ask_broker(broker: BrokerDescription) -> DescribeClusterResponse | None:
         stub = client.channels.stub(BrokerAddress(broker.host, broker.port))
-        return await _answer(call(stub.DescribeCluster, DescribeClusterRequest(), ANSWER_MS))
+        return await _response(call(stub.DescribeCluster, DescribeClusterRequest(), RESPONSE_MS))
 
-    answers = await asyncio.gather(*map(ask_broker, first.brokers))
-    newest = max((first, *filter(None, answers)), key=lambda answer: answer.metadata_end_offset)
-    responding = {answer.broker_id for answer in answers if answer is not None}
+    responses = await asyncio.gather(*map(ask_broker, first.brokers))
+    newest = max((first, *filter(None, responses)), key=lambda response: response.metadata_end_offset)
+    responding = {response.broker_id for response in responses if response is not None}
     request = MetadataRequest(all_topics=True)
     brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
     source = next((b for b in brokers if b.broker_id == newest.broker_id), None)
     metadata = None
     if source is not None:
         stub = client.channels.stub(BrokerAddress(source.host, source.port))
-        metadata = await _answer(call(stub.GetMetadata, request, ANSWER_MS))
+        metadata = await _response(call(stub.GetMetadata, request, RESPONSE_MS))
     if metadata is None:
-        metadata = await client.call_any("GetMetadata", request, 2 * ANSWER_MS, attempt_ms=ANSWER_MS)
+        metadata = await client.call_any("GetMetadata", request, 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS)
     quorum = newest.quorum if newest.HasField("quorum") else None
     active = quorum.active_controller_id if quorum is not None and quorum.active_controller_id >= 0 else None
     return ClusterStatus(
@@ -96,8 +96,8 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
 
 async def _controller(node: QuorumNode) -> NodeStatus:
     address = str(BrokerAddress(node.host, node.port))
-    answer: QuorumInfo | None = await _answer(describe_quorum_async(address, CONTROLLER_ANSWER_MS))
-    is_running = answer is not None or node.reachable
+    response: QuorumInfo | None = await _response(describe_quorum_async(address, CONTROLLER_RESPONSE_MS))
+    is_running = response is not None or node.reachable
     return NodeStatus(
         node=f"{CONTROLLER}-{node.controller_id}",
         role=CONTROLLER,
@@ -109,7 +109,7 @@ async def _controller(node: QuorumNode) -> NodeStatus:
         process=ProcessState.RUNNING.value if is_running else UNREACHABLE,
         lag=node.lag if node.lag >= 0 else None,
         is_leader=node.is_leader,
-        voter=node.reachable if answer is None else answer.voter,
+        voter=node.reachable if response is None else response.voter,
     )
 
 
@@ -140,9 +140,9 @@ def _kafka_address(broker: BrokerDescription) -> str | None:
     return None
 
 
-async def _answer(answer: Awaitable[Answer]) -> Answer | None:
+async def _response(response: Awaitable[Response]) -> Response | None:
     """Returns None if the node does not respond."""
     try:
-        return await answer
+        return await response
     except KafkaError:
         return None

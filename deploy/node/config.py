@@ -13,7 +13,7 @@ from typing import Final
 from ...broker.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
 from ...broker.workers.settings import check_ports
 from ...cluster.process.monitoring.config import MonitoringConfig
-from ...cluster.settings.config_errors import Complaints
+from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.kafka_properties import from_kafka
 from ...cluster.settings.node_config import ConfigDefinition, parse_properties, parse_voters, without_process_roles
 from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig, read_properties
@@ -62,7 +62,7 @@ class CombinedConfig:
     @classmethod
     def from_properties(cls, properties: Mapping[str, str]) -> CombinedConfig:
         """Reads the lines of a file. :raises KafkaConfigurationError: something in them is not valid."""
-        complaints = Complaints()
+        complaints = ConfigErrors()
         roles = frozenset({"broker", "controller"})
         translation = from_kafka(without_process_roles(properties, "klamm.deploy.node"), roles, complaints)
         properties = translation.properties

@@ -52,8 +52,8 @@ def _grpc_address(kafka: BrokerAddress) -> BrokerAddress | None:
             )
             for broker in cluster.brokers
         )
-        answer = _call(connection, DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
-        values = {config.name: config.value for result in answer.results for config in result.configs}
+        response = _call(connection, DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+        values = {config.name: config.value for result in response.results for config in result.configs}
         for address in _addresses(values):
             return BrokerAddress(kafka.host, address.port) if address.host in _ANY_HOST else address
     return None

@@ -61,12 +61,12 @@ def unread(handler: Any, admit: Callable[[Context], Awaitable[None]] | None = No
     end the call before.
     """
 
-    async def answer(_: Any, context: Context) -> Any:
+    async def response(_: Any, context: Context) -> Any:
         if admit is not None:
             await admit(context)
         return await handler.unary_unary(handler.request_deserializer(b""), context)
 
     made: grpc.RpcMethodHandler[Any, Any] = grpc.stream_unary_rpc_method_handler(
-        answer, handler.request_deserializer, handler.response_serializer
+        response, handler.request_deserializer, handler.response_serializer
     )
     return made

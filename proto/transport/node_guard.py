@@ -51,15 +51,15 @@ class NodeGuard(grpc.aio.ServerInterceptor):
 
     def _guarded(self, method: str, handler: Any) -> grpc.RpcMethodHandler[Any, Any]:
         rule = RULES.get(method)
-        answers = "stream" if handler.response_streaming else "unary"
+        responses = "stream" if handler.response_streaming else "unary"
         asks = "stream" if handler.request_streaming else "unary"
-        behaviour = getattr(handler, f"{asks}_{answers}")
+        behaviour = getattr(handler, f"{asks}_{responses}")
 
         async def admit(context: Context) -> _Admitted:
             return await self._admit(method, rule, context)
 
         guard = _stream if handler.response_streaming and inspect.isasyncgenfunction(behaviour) else _call
-        make = getattr(grpc, f"stream_{answers}_rpc_method_handler")  # also for single requests: see `read_single`
+        make = getattr(grpc, f"stream_{responses}_rpc_method_handler")  # also for single requests: see `read_single`
         guarded: grpc.RpcMethodHandler[Any, Any] = make(
             guard(behaviour, admit, asks), handler.request_deserializer, handler.response_serializer
         )

@@ -30,7 +30,7 @@ INTERVAL_S = 3.0
 CONNECTIONS = 100
 GROUPS_AT_ONCE = 20
 SESSION = timedelta(minutes=10)  # nobody beats before all have joined
-_ANSWER = struct.Struct(">iiih")  # size, correlation id, throttle time, error
+_RESPONSE = struct.Struct(">iiih")  # size, correlation id, throttle time, error
 
 
 @dataclass
@@ -126,11 +126,11 @@ class Beats(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._buffer += data
         now_s, position = time.monotonic(), 0
-        while len(self._buffer) - position >= _ANSWER.size:
-            _, _, _, error = _ANSWER.unpack_from(self._buffer, position)
+        while len(self._buffer) - position >= _RESPONSE.size:
+            _, _, _, error = _RESPONSE.unpack_from(self._buffer, position)
             self.refused += bool(error)
             self.lateness_ms.append((now_s - self.due_s.popleft()) * 1000)
-            position += _ANSWER.size
+            position += _RESPONSE.size
         self._buffer = self._buffer[position:]
         if self._idle is not None and not self.due_s:
             self._idle.set_result(None)

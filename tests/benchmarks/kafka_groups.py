@@ -99,7 +99,7 @@ async def beat(client: KafkaClient, group: Group, joined: object) -> None:
             pass
         if group.whole.is_set():
             return
-        answer = await client.call(
+        response = await client.call(
             "heartbeat",
             HEARTBEAT_VERSION,
             group_id=group.group_id,
@@ -107,9 +107,9 @@ async def beat(client: KafkaClient, group: Group, joined: object) -> None:
             member_id=member_id,
             group_instance_id=None,
         )
-        if answer.error_code in REJOIN:
+        if response.error_code in REJOIN:
             return
-        assert answer.error_code == ErrorCode.NONE, answer
+        assert response.error_code == ErrorCode.NONE, response
 
 
 async def _join_all(servers: str, runs: int) -> list[float]:

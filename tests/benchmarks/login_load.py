@@ -90,14 +90,14 @@ def logins(host: str, port: int, user: str, password: str, rate: int, seconds: i
 def _log_in(user: str, password: str) -> Login:
     yield _request(SASL_HANDSHAKE, struct.pack(">h", len(MECHANISM)) + MECHANISM)
     first = f"n={user},r={time.monotonic_ns()}"
-    answer = _token((yield _authenticate(f"n,,{first}")))
-    nonce, salt, iterations = (part[2:] for part in answer.split(",")[:3])
+    response = _token((yield _authenticate(f"n,,{first}")))
+    nonce, salt, iterations = (part[2:] for part in response.split(",")[:3])
     key = _client_key(password, salt, int(iterations))
     final = f"c=biws,r={nonce}"
-    signed = hmac.digest(hashlib.sha256(key).digest(), f"{first},{answer},{final}".encode(), "sha256")
+    signed = hmac.digest(hashlib.sha256(key).digest(), f"{first},{response},{final}".encode(), "sha256")
     proof = (int.from_bytes(key) ^ int.from_bytes(signed)).to_bytes(len(key))
-    answer = _token((yield _authenticate(f"{final},p={base64.b64encode(proof).decode()}")))
-    assert answer.startswith("v="), answer
+    response = _token((yield _authenticate(f"{final},p={base64.b64encode(proof).decode()}")))
+    assert response.startswith("v="), response
 
 
 @cache

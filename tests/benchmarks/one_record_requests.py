@@ -36,14 +36,14 @@ def send_to(leaders: Sequence[tuple[str, int]], topic: str, requests: int, in_fl
     connections = len(leaders)
     addresses = [server.partition(":") for server, _ in leaders]
     sockets = [socket.create_connection((host, int(port))) for host, _, port in addresses]
-    frames, answer_size = [], 0
+    frames, response_size = [], 0
     for (_, partition), each in zip(leaders, sockets, strict=True):
         each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         frames.append(_frame(topic, partition))
         each.sendall(frames[-1])
-        (answer_size,) = struct.unpack(">i", each.recv(4, socket.MSG_WAITALL))
-        _check(each.recv(answer_size, socket.MSG_WAITALL))
-    answer_size += 4
+        (response_size,) = struct.unpack(">i", each.recv(4, socket.MSG_WAITALL))
+        _check(each.recv(response_size, socket.MSG_WAITALL))
+    response_size += 4
     unsent = requests
     with selectors.DefaultSelector() as selector:
         began = time.monotonic()
@@ -58,7 +58,7 @@ def send_to(leaders: Sequence[tuple[str, int]], topic: str, requests: int, in_fl
                 frame, received = key.data
                 data = key.fileobj.recv(65536)  # type: ignore[union-attr]
                 assert data, "the broker closed the connection"
-                done, key.data[1] = divmod(received + len(data), answer_size)
+                done, key.data[1] = divmod(received + len(data), response_size)
                 answered += done
                 more = min(done, unsent)
                 if more:
@@ -70,8 +70,8 @@ def send_to(leaders: Sequence[tuple[str, int]], topic: str, requests: int, in_fl
     return seconds
 
 
-def _check(answer: bytes) -> None:
-    response = decode_response("produce", PRODUCE_VERSION, answer[4:])
+def _check(result: bytes) -> None:
+    response = decode_response("produce", PRODUCE_VERSION, result[4:])
     (partition,) = response.responses[0].partition_responses
     assert partition.error_code == 0, response
 

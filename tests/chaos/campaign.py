@@ -302,9 +302,9 @@ def create_topics(cluster: HostedCluster) -> None:
             pass  # on a busy machine: the answer was late, and the client asked again
 
     def known_everywhere() -> bool:
-        answers = [cluster.observer.ask_broker(spec) for spec in cluster.first_brokers]
-        ends = [answer.metadata_end_offset for answer in answers if answer is not None]
-        return len(ends) == len(answers) and len(set(ends)) == 1 and set(ALL_PARTITIONS) <= set(cluster.partitions())
+        responses = [cluster.observer.ask_broker(spec) for spec in cluster.first_brokers]
+        ends = [response.metadata_end_offset for response in responses if response is not None]
+        return len(ends) == len(responses) and len(set(ends)) == 1 and set(ALL_PARTITIONS) <= set(cluster.partitions())
 
     cluster.wait_until(known_everywhere, timeout_s=30.0, what="the topics to be known everywhere")
 

@@ -16,7 +16,7 @@ from chaos.history.history import Outcome
 DELIVERY_TIMEOUT_MS: Final = 12_000
 """Short enough that sends end as unknown while a partition is cut off; long enough for most failovers."""
 REQUEST_TIMEOUT_MS: Final = 4_000
-ANSWER_SECONDS_MAX: Final = 40.0
+RESPONSE_SECONDS_MAX: Final = 40.0
 """A library that has not told what came of a record by then is taken to never tell."""
 POLL_SECONDS: Final = 0.1
 SESSION_TIMEOUT_MS: Final = 6_000
@@ -47,24 +47,24 @@ class Sending:
         self.fatal = False  # the producer sends nothing more, a record was told
         self._records = records
         self._silence_is_fatal = silence_is_fatal
-        self._answers: dict[int, SendResult] = {}
+        self._responses: dict[int, SendResult] = {}
 
-    def answer(self, index: int, result: SendResult) -> None:
+    def respond(self, index: int, result: SendResult) -> None:
         """What became of the record at this place. The first answer counts."""
-        self._answers.setdefault(index, result)
+        self._responses.setdefault(index, result)
         self.fatal = self.fatal or result.fatal
 
     @property
     def done(self) -> bool:
         """True once there is an answer for every record."""
-        return len(self._answers) == self._records
+        return len(self._responses) == self._records
 
     def results(self) -> list[SendResult]:
         """In the order of the records; where there is no answer, unknown, as of now."""
         given_up = SendResult(
             "unknown", None, time.monotonic_ns(), "nothing was told of it", fatal=self._silence_is_fatal
         )
-        return [self._answers.get(index, given_up) for index in range(self._records)]
+        return [self._responses.get(index, given_up) for index in range(self._records)]
 
 
 @dataclass(frozen=True, slots=True)

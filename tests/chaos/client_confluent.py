@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from chaos.client import (
-    ANSWER_SECONDS_MAX,
     COMMIT_SECONDS,
     HEARTBEAT_INTERVAL_MS,
     POLL_SECONDS,
     REQUEST_TIMEOUT_MS,
+    RESPONSE_SECONDS_MAX,
     SESSION_TIMEOUT_MS,
     ClientError,
     ClientSettings,
@@ -30,7 +30,7 @@ _POLL_RECORDS_MAX: Final = 500
 _DELIVERY_TIMEOUT_MS: Final = 600_000
 """Longer than any fault lasts. When a record's time is up, librdkafka takes a new producer epoch and sends under it all
 that it has no answer for, of other partitions too, whether or not it was written: what it calls idempotent then writes
-twice (issue 4953 of confluentinc/librdkafka). So records do not time out here; after ANSWER_SECONDS_MAX the history
+twice (issue 4953 of confluentinc/librdkafka). So records do not time out here; after RESPONSE_SECONDS_MAX the history
 calls them unknown. Five requests may be under way to a broker, as is its default."""
 
 
@@ -90,13 +90,13 @@ class ConfluentClient:
         for index, ((topic, partition), value) in enumerate(records):
 
             def delivered(error: Any, message: Any, index: int = index) -> None:
-                sending.answer(index, _not_acked(error) if error is not None else _acked(message.offset()))
+                sending.respond(index, _not_acked(error) if error is not None else _acked(message.offset()))
 
             try:
                 self._producer.produce(topic, value, key=b"%d" % partition, partition=partition, on_delivery=delivered)
             except (KafkaException, BufferError) as error:  # it was not taken
                 fatal = isinstance(error, KafkaException) and error.args[0].fatal()
-                sending.answer(index, SendResult("failed", None, time.monotonic_ns(), str(error), bool(fatal)))
+                sending.respond(index, SendResult("failed", None, time.monotonic_ns(), str(error), bool(fatal)))
         return sending
 
     def poll(self) -> PollResult:
@@ -143,30 +143,30 @@ class ConfluentClient:
         """As `Client.commit`."""
         wanted = [TopicPartition(*spot, offset) for spot, offset in positions.items()]
         try:
-            answers = self._consumer.commit(offsets=wanted, asynchronous=False)
+            responses = self._consumer.commit(offsets=wanted, asynchronous=False)
         except KafkaException as error:
             # Also when it is refused at last: it may be a retry that is, and the first try was taken.
             raise ClientError("unknown", str(error)) from error
-        wrong = [answer.error for answer in answers or () if answer.error is not None]
+        wrong = [response.error for response in responses or () if response.error is not None]
         if wrong:
             raise ClientError("unknown", "; ".join(str(error) for error in wrong))
 
     def committed(self, spots: Sequence[Spot]) -> dict[Spot, int | None]:
         """As `Client.committed`."""
         try:
-            answers = self._consumer.committed([TopicPartition(*spot) for spot in spots], timeout=COMMIT_SECONDS)
+            responses = self._consumer.committed([TopicPartition(*spot) for spot in spots], timeout=COMMIT_SECONDS)
         except KafkaException as error:
             raise ClientError("unknown", str(error)) from error
-        wrong = [answer.error for answer in answers if answer.error is not None]
+        wrong = [response.error for response in responses if response.error is not None]
         if wrong:
             raise ClientError("unknown", "; ".join(str(error) for error in wrong))
-        return {(one.topic, one.partition): one.offset if one.offset >= 0 else None for one in answers}
+        return {(one.topic, one.partition): one.offset if one.offset >= 0 else None for one in responses}
 
     def close(self) -> None:
         """As `Client.close`."""
         self._closed.set()
         self._reporting.join()
-        left = self._producer.flush(ANSWER_SECONDS_MAX)
+        left = self._producer.flush(RESPONSE_SECONDS_MAX)
         self._result = PollResult()
         try:
             self._consumer.close()

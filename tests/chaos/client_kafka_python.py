@@ -6,12 +6,12 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 
 from chaos.client import (
-    ANSWER_SECONDS_MAX,
     COMMIT_SECONDS,
     DELIVERY_TIMEOUT_MS,
     HEARTBEAT_INTERVAL_MS,
     POLL_SECONDS,
     REQUEST_TIMEOUT_MS,
+    RESPONSE_SECONDS_MAX,
     SESSION_TIMEOUT_MS,
     ClientError,
     ClientSettings,
@@ -78,10 +78,10 @@ class KafkaPythonClient:
                 future = self._producer.send(topic, value, key=b"%d" % partition, partition=partition)
             except KafkaError as error:  # it was not taken
                 fatal = type(error).__name__ in KAFKA_PYTHON_FATAL
-                sending.answer(index, SendResult("failed", None, time.monotonic_ns(), error_text(error), fatal))
+                sending.respond(index, SendResult("failed", None, time.monotonic_ns(), error_text(error), fatal))
                 continue
-            future.add_callback(lambda sent, index=index: sending.answer(index, _acked(sent.offset)))
-            future.add_errback(lambda error, index=index: sending.answer(index, _not_acked(error)))
+            future.add_callback(lambda sent, index=index: sending.respond(index, _acked(sent.offset)))
+            future.add_errback(lambda error, index=index: sending.respond(index, _not_acked(error)))
         return sending
 
     def poll(self) -> PollResult:
@@ -140,7 +140,7 @@ class KafkaPythonClient:
     def close(self) -> None:
         """As `Client.close`."""
         try:
-            self._producer.close(timeout=ANSWER_SECONDS_MAX)
+            self._producer.close(timeout=RESPONSE_SECONDS_MAX)
             self._consumer.close(autocommit=False)
         except (KafkaError, AssertionError) as error:
             raise ClientError("unknown", error_text(error)) from error

@@ -6,12 +6,12 @@ import time
 from collections.abc import Mapping, Sequence
 
 from chaos.client import (
-    ANSWER_SECONDS_MAX,
     COMMIT_SECONDS,
     DELIVERY_TIMEOUT_MS,
     HEARTBEAT_INTERVAL_MS,
     POLL_SECONDS,
     REQUEST_TIMEOUT_MS,
+    RESPONSE_SECONDS_MAX,
     SESSION_TIMEOUT_MS,
     ClientError,
     ClientSettings,
@@ -62,10 +62,10 @@ class KlammClient:
             try:
                 future = self._producer.send(topic, value, key=b"%d" % partition, partition=partition)
             except KafkaError as error:  # it was not taken
-                sending.answer(index, SendResult("failed", None, time.monotonic_ns(), error_text(error)))
+                sending.respond(index, SendResult("failed", None, time.monotonic_ns(), error_text(error)))
                 continue
-            future.add_callback(lambda sent, index=index: sending.answer(index, _acked(sent.offset)))
-            future.add_errback(lambda error, index=index: sending.answer(index, _not_acked(error)))
+            future.add_callback(lambda sent, index=index: sending.respond(index, _acked(sent.offset)))
+            future.add_errback(lambda error, index=index: sending.respond(index, _not_acked(error)))
         return sending
 
     def poll(self) -> PollResult:
@@ -125,7 +125,7 @@ class KlammClient:
     def close(self) -> None:
         """As `Client.close`."""
         try:
-            self._producer.close(timeout=ANSWER_SECONDS_MAX)
+            self._producer.close(timeout=RESPONSE_SECONDS_MAX)
             self._consumer.close()
         except KafkaError as error:
             raise ClientError("unknown", error_text(error)) from error

@@ -228,8 +228,8 @@ class HostedCluster:
 
     def partitions(self) -> dict[tuple[str, int], PartitionDescription]:
         """Every partition as the broker sees it that knows most; none where no broker answers."""
-        answer = self.observer.metadata()
-        topics = answer.topics if answer is not None else ()
+        response = self.observer.metadata()
+        topics = response.topics if response is not None else ()
         return {(topic.name, one.partition): one for topic in topics for one in topic.partitions}
 
     def is_available(self) -> bool:
@@ -271,11 +271,11 @@ class HostedCluster:
     def wait_until(self, condition: Callable[[], T | None], *, timeout_s: float, what: str) -> T:
         """Asks until the answer is true in Python's sense. :raises WaitTimeoutError: it was not, within the time."""
         deadline = time.monotonic() + timeout_s
-        while not (answer := condition()):
+        while not (response := condition()):
             if time.monotonic() >= deadline or self._given_up.is_set():
                 raise WaitTimeoutError(f"waited {timeout_s:g} s in vain for {what}")
             time.sleep(POLL_SECONDS)
-        return answer
+        return response
 
     # --- how it is laid out --------------------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from chaos.client import ANSWER_SECONDS_MAX, Spot
+from chaos.client import RESPONSE_SECONDS_MAX, Spot
 from chaos.client_program import LIBRARIES, ProgramSettings
 from chaos.history.history import Operation
 from chaos.journal import read_journal
@@ -23,7 +23,7 @@ from chaos.worker import PROCESSES_PER_WORKER
 HOST: Final = "clients"
 PROGRAMS_PER_LIBRARY: Final = 1
 _BEGIN_SECONDS_MAX: Final = 60.0
-_STOP_SECONDS_MAX: Final = ANSWER_SECONDS_MAX + 60.0
+_STOP_SECONDS_MAX: Final = RESPONSE_SECONDS_MAX + 60.0
 _READ_SECONDS_MAX: Final = 600.0
 _READ_RECORDS_PER_SECOND: Final = 1_000  # beyond that time: of the slowest library, on a busy machine
 _POLL_SECONDS: Final = 0.05

@@ -20,7 +20,7 @@ from klamm.proto.errors import KafkaError
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
-ANSWER_SECONDS_MAX: Final = 30.0
+RESPONSE_SECONDS_MAX: Final = 30.0
 
 
 def ask_coordinators(
@@ -47,7 +47,7 @@ def ask_coordinators(
 
 
 def _offset(consumer: Consumer, spot: Spot) -> int | None:
-    offset = consumer.committed(spot, timeout_ms=ANSWER_SECONDS_MAX * 1000)
+    offset = consumer.committed(spot, timeout_ms=RESPONSE_SECONDS_MAX * 1000)
     assert offset is None or isinstance(offset, int)  # metadata was not asked for
     return offset
 
@@ -75,7 +75,7 @@ class InternalTopic:
             return cls(name, replicas, ends) if ends.keys() == replicas.keys() else None
 
         try:
-            return cluster.wait_until(ask, timeout_s=ANSWER_SECONDS_MAX, what=f"high watermarks of {name}")
+            return cluster.wait_until(ask, timeout_s=RESPONSE_SECONDS_MAX, what=f"high watermarks of {name}")
         except DeployError:
             return None
 

@@ -38,10 +38,10 @@ class LoginObserver(ClusterObserver):
         """The access control entries that this broker goes by, or None if it does not respond."""
         request = DescribeAclsRequest(filter=AccessControlFilter().to_message())
         try:
-            answer = BrokerStub(self._channel(spec)).DescribeAcls(request, timeout=CALL_SECONDS)
+            response = BrokerStub(self._channel(spec)).DescribeAcls(request, timeout=CALL_SECONDS)
         except (grpc.RpcError, ValueError):  # as with the other questions
             return None
-        return frozenset(map(AccessControlEntry.from_message, answer.entries))
+        return frozenset(map(AccessControlEntry.from_message, response.entries))
 
     def _channel(self, spec: NodeSpec) -> grpc.Channel:
         found = self._channels.get(spec.name)

@@ -190,11 +190,11 @@ def _alter_quota(arena: Arena, user: str, key: str, value: float | None) -> None
     admin = KafkaAdminClient(**arena.cluster.connection(KAFKA_PYTHON), request_timeout_ms=_CALL_MS)
     try:
         change = ([("user", user)], [(key, value or 0.0, value is None)])
-        answer = admin._manager.run(
+        response = admin._manager.run(
             admin._manager.send, AlterClientQuotasRequest(entries=[change], validate_only=False)
         )
-        if any(entry.error_code for entry in answer.entries):
-            raise KafkaPythonError(str(answer))
+        if any(entry.error_code for entry in response.entries):
+            raise KafkaPythonError(str(response))
     finally:
         admin.close()
 

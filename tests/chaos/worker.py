@@ -14,7 +14,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from chaos.client import ANSWER_SECONDS_MAX, Client, ClientError, PollResult, Sending, SendResult, Spot
+from chaos.client import RESPONSE_SECONDS_MAX, Client, ClientError, PollResult, Sending, SendResult, Spot
 from chaos.history.history import Kind, Operation, Polled, Position, Rebalance, Sent
 from chaos.journal import Journal
 from chaos.outcomes import operation_outcome
@@ -85,7 +85,7 @@ class Worker:
                 return
             alive = self._work(client) and not self._is_outdated()
             # At the end of the campaign a library is held to tell of every record.
-            alive = self._settle(ANSWER_SECONDS_MAX if alive else _SETTLE_SECONDS) and alive
+            alive = self._settle(RESPONSE_SECONDS_MAX if alive else _SETTLE_SECONDS) and alive
             if alive:
                 client.close()
                 return
@@ -161,7 +161,7 @@ class Worker:
 
     def _collect(self) -> bool:
         """Writes down the sends that have ended; False when the producer has failed for good."""
-        deadline = time.monotonic() - ANSWER_SECONDS_MAX
+        deadline = time.monotonic() - RESPONSE_SECONDS_MAX
         alive, left = not any(sending.fatal for _, sending in self._sendings), []
         for operation, sending in self._sendings:
             if sending.done or sending.began < deadline:

@@ -38,7 +38,7 @@ def docker_client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[docker.D
             wait_for(lambda: (folder / "socket").exists() or daemon.poll() is not None)
             assert daemon.poll() is None, (folder / "log").read_text()
             client = docker.DockerClient(base_url=address)
-            wait_for(lambda: _answers(client))
+            wait_for(lambda: _responses(client))
             yield client
             client.close()
     finally:
@@ -46,7 +46,7 @@ def docker_client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[docker.D
         daemon.wait()
 
 
-def _answers(client: docker.DockerClient) -> bool:
+def _responses(client: docker.DockerClient) -> bool:
     try:
         return bool(client.ping())
     except (docker.errors.APIError, OSError):

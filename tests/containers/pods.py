@@ -54,7 +54,7 @@ class Pods:
                 stack.callback(self.running[name].remove, force=True, v=True)
             yield self
 
-    def answers(self, name: str, probe: str) -> bool:
+    def passes(self, name: str, probe: str) -> bool:
         """Whether a probe of a pod succeeds."""
         asked = self._container[probe]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self._container["ports"]}

@@ -45,8 +45,8 @@ class Project:
         address = wait_for(lambda: re.search(r"http://localhost:8080/\?token=\S+", self.run("logs console")))
         browser = build_opener(HTTPCookieProcessor(CookieJar()))
         browser.open(address[0]).close()
-        with browser.open(f"http://localhost:8080/{page}") as answer:
-            return str(answer.read().decode())
+        with browser.open(f"http://localhost:8080/{page}") as response:
+            return str(response.read().decode())
 
 
 @pytest.fixture

@@ -33,11 +33,11 @@ def check(client: docker.DockerClient, image: str, manifests: list[Manifest], fo
     with Pods(client, image, manifests, folder).run() as pods:
         for name, container in pods.running.items():
             try:
-                wait_for(lambda name=name: pods.answers(name, "readinessProbe"), timeout_s=60)
+                wait_for(lambda name=name: pods.passes(name, "readinessProbe"), timeout_s=60)
             except AssertionError:
                 raise AssertionError(container.logs().decode()) from None
-            assert pods.answers(name, "livenessProbe")
-            assert pods.answers(name, "startupProbe")
+            assert pods.passes(name, "livenessProbe")
+            assert pods.passes(name, "startupProbe")
         first = next(iter(pods.running))
         status = pods.running[first].exec_run("klamm status --wait").output.decode()
         assert status.count("running") == 2 * len(pods.running), status

@@ -102,7 +102,7 @@ class HoldingProxy:
         self._clients.add(client)
         broker_reader, broker = await asyncio.open_connection(HOST, self.target)
         awaited: dict[bytes, asyncio.Event] = {}
-        answers = asyncio.create_task(_return_answers(broker_reader, client, awaited))
+        responses = asyncio.create_task(_return_responses(broker_reader, client, awaited))
         try:
             while True:
                 frame = await _read_frame(client_reader)
@@ -117,10 +117,10 @@ class HoldingProxy:
             broker.close()
         self._clients.discard(client)
         client.transport.abort()
-        await answers
+        await responses
 
 
-async def _return_answers(
+async def _return_responses(
     broker: asyncio.StreamReader, client: asyncio.StreamWriter, awaited: dict[bytes, asyncio.Event]
 ) -> None:
     """Ends with the connection to the broker. `awaited` has events for some answers, by correlation id."""

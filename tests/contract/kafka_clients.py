@@ -41,14 +41,14 @@ async def _wait_until_known(servers: str, topic: str) -> None:
             wanted = part("metadata", version, "MetadataRequestTopic", topic_id=None, name=topic)
             code = None
             while code is not ErrorCode.none:
-                answer = await client.call(
+                response = await client.call(
                     "metadata",
                     version,
                     topics=(wanted,),
                     allow_auto_topic_creation=False,
                     include_topic_authorized_operations=False,
                 )
-                code = answer.topics[0].error_code
+                code = response.topics[0].error_code
 
 
 def poll_patiently(consumer: KafkaConsumer, max_records: int | None = None) -> dict[TopicPartition, list[Any]]:

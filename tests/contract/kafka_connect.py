@@ -86,8 +86,8 @@ class Worker:
 
         def is_accepted() -> bool:
             try:
-                with urllib.request.urlopen(request, timeout=SECONDS_MAX) as answer:
-                    return bool(answer.status < 300)
+                with urllib.request.urlopen(request, timeout=SECONDS_MAX) as response:
+                    return bool(response.status < 300)
             except urllib.error.HTTPError as error:
                 assert error.code in (404, 409, 500, 503), error.read()  # it is starting, or its group rebalances
             except OSError:

@@ -168,11 +168,11 @@ class KlammProducing(Producing):
         self._producer.flush()
         for value, future in sent:
             try:
-                answer = future.get(timeout=STOP_SECONDS_MAX)
+                response = future.get(timeout=STOP_SECONDS_MAX)
             except KlammError:
                 self.doubtful.add(value)
             else:
-                self.note(value, answer.partition, answer.offset)
+                self.note(value, response.partition, response.offset)
         self._producer.close()
 
 

@@ -34,7 +34,7 @@ def test_idempotent_producer(three_servers: str, name: str, compression: str | N
             bootstrap_servers=three_servers, enable_idempotence=True, compression_type=compression
         ) as producer:
             sent = await asyncio.gather(*[await producer.send(name, b"%d" % n, partition=0) for n in range(200)])
-        assert [answer.offset for answer in sent] == list(range(200))
+        assert [response.offset for response in sent] == list(range(200))
         async with AIOKafkaConsumer(name, bootstrap_servers=three_servers, auto_offset_reset="earliest") as consumer:
             assert await read(consumer, 200) == [b"%d" % n for n in range(200)]
 

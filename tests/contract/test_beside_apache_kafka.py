@@ -120,15 +120,15 @@ def test_kafka_answers_as_the_table_says(kafka: ApacheKafka) -> None:
         create_topic(kafka.servers, name, 1, **dict(config))
 
     async def main() -> None:
-        answers, expected = {}, {}
+        responses, expected = {}, {}
         async with KafkaClient.connect(*kafka.addresses[1]) as client:
             for name, strange in STRANGE.items():
                 batch = strange.batch(int(time.time() * 1000))
-                answer = await produce_one(client, names[tuple(strange.topic.items())], batch)
-                wrong = tuple(error.batch_index for error in answer.record_errors)
-                answers[name] = (answer.error_code.value, wrong)
+                response = await produce_one(client, names[tuple(strange.topic.items())], batch)
+                wrong = tuple(error.batch_index for error in response.record_errors)
+                responses[name] = (response.error_code.value, wrong)
                 expected[name] = (strange.error, strange.wrong_records)
-        assert answers == expected
+        assert responses == expected
 
     asyncio.run(main())
 

@@ -224,8 +224,8 @@ def test_list_offsets_and_delete_records(admin: AdminClient, servers: str, name:
     specs = {"earliest": OffsetSpec.earliest(), "latest": OffsetSpec.latest(), "max": OffsetSpec.max_timestamp()}
     offsets = {}
     for what, spec in specs.items():
-        answer = admin.list_offsets({partition: spec}, isolation_level=IsolationLevel.READ_UNCOMMITTED)
-        offsets[what] = answer[partition].result(10).offset
+        response = admin.list_offsets({partition: spec}, isolation_level=IsolationLevel.READ_UNCOMMITTED)
+        offsets[what] = response[partition].result(10).offset
     assert offsets["earliest"] == 4
     assert offsets["latest"] == 10
     assert 4 <= offsets["max"] < 10

@@ -129,7 +129,7 @@ def test_commit_restart_and_resume(servers: str, name: str) -> None:
     assert consumer.committed(partition, metadata=True).metadata == "a note"
     assert values(read(consumer, 1)) == [6]
     done: list[object] = []
-    consumer.commit_async({partition: OffsetAndMetadata(9, "", -1)}, callback=lambda _, answer: done.append(answer))
+    consumer.commit_async({partition: OffsetAndMetadata(9, "", -1)}, callback=lambda _, response: done.append(response))
     wait_for(lambda: (consumer.poll(timeout_ms=50, max_records=1), done)[1])
     consumer.close()
     again = KafkaConsumer(name, **{**options, "group_id": f"{name}-new"})

@@ -135,8 +135,8 @@ def _add_user(cluster: LocalCluster, tls: ssl.SSLContext) -> None:
             credential = ScramCredential.of_password(USER, mechanism, PASSWORD, b"salt")
             change = AlterScramCredentialsCommand(upsertions=[credential.to_message()])
             command = Command(request_id=uuid.uuid4().bytes, alter_scram_credentials=change)
-            answer = ControllerStub(channel).Submit(command, timeout=CALL_SECONDS)
-            assert [each.error_code for each in answer.alter_scram_credentials.users] == [0], answer
+            response = ControllerStub(channel).Submit(command, timeout=CALL_SECONDS)
+            assert [each.error_code for each in response.alter_scram_credentials.users] == [0], response
     cluster.wait_until(lambda: asyncio.run(_can_log_in(cluster, tls)), what=f"user {USER} at the broker")
 
 
@@ -144,8 +144,8 @@ async def _can_log_in(cluster: LocalCluster, tls: ssl.SSLContext) -> bool:
     host, _, port = cluster.kafka_bootstrap_servers.rpartition(":")
     async with KafkaClient.connect(host, int(port), tls=tls) as client:
         await client.call("sasl_handshake", 1, mechanism="PLAIN")
-        answer = await client.call("sasl_authenticate", 1, auth_bytes=f"\0{USER}\0{PASSWORD}".encode())
-        return not answer.error_code
+        response = await client.call("sasl_authenticate", 1, auth_bytes=f"\0{USER}\0{PASSWORD}".encode())
+        return not response.error_code
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)

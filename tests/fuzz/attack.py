@@ -164,7 +164,7 @@ class Attack:
             if self._who is Who.STRANGER and not visitor.has_logged_in:
                 self._report.note("a stranger may stay", [visit])
             running = visitor.protocol._running
-            if running and not visit.is_deaf and running[0].route.api.name not in _MAY_WAIT:
+            if running and not visit.has_unread_responses and running[0].route.api.name not in _MAY_WAIT:
                 self._report.note(f"{running[0].route.api.name} waits for ever", [visit])
             visitor.leave()
         self._waiting.clear()

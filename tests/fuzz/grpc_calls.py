@@ -98,14 +98,14 @@ async def _call(target: Target, method: MethodDescriptor, messages: Messages) ->
     kind = GetMessageClass(method.input_type)
     sent = [messages.of(kind) for _ in range(2 if method.client_streaming else 1)]
     call: Callable[..., Any] = getattr(target.server._service, method.name)
-    answer = call(_stream(sent) if method.client_streaming else sent[0], Call())
+    response = call(_stream(sent) if method.client_streaming else sent[0], Call())
     try:
         async with asyncio.timeout(_WAIT_S):
             if method.server_streaming:
-                async for _ in answer:
+                async for _ in response:
                     pass
             else:
-                (await answer).SerializeToString()
+                (await response).SerializeToString()
     except Refused:
         pass
     except TimeoutError:

@@ -48,7 +48,7 @@ class Visit:
     writes: Sequence[bytes]
     is_exact: bool  # the writes are the frames, each with its length
     leaves: Leaves
-    is_deaf: bool = False  # reads no answers
+    has_unread_responses: bool = False  # reads no answers
     valid: Collection[int] = ()  # places of frames that are valid requests
 
 

@@ -96,8 +96,8 @@ class RealAttack:
         first = await client.call("sasl_authenticate", 0, auth_bytes=scram_first(user))
         salted = salted_password(_MECHANISM, self._passwords[user], first.auth_bytes)
         last = scram_last(_MECHANISM, user, first.auth_bytes, salted)
-        answer = await client.call("sasl_authenticate", 0, auth_bytes=last)
-        assert not answer.error_code, answer
+        response = await client.call("sasl_authenticate", 0, auth_bytes=last)
+        assert not response.error_code, response
 
 
 def main() -> int:

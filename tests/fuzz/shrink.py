@@ -89,7 +89,9 @@ def _search(visits: Sequence[Visit], *, may_shorten: bool) -> Search:
 
 def _with(visit: Visit, frames: Sequence[bytes]) -> Visit:
     writes = [len(frame).to_bytes(4, "big") + frame for frame in frames]
-    return replace(visit, frames=frames, writes=writes, is_exact=True, leaves=Leaves.ANSWERED, is_deaf=False)
+    return replace(
+        visit, frames=frames, writes=writes, is_exact=True, leaves=Leaves.ANSWERED, has_unread_responses=False
+    )
 
 
 def _shorten(visit: Visit, place: int) -> Generator[Visit, bool, Visit]:

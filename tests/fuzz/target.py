@@ -19,7 +19,7 @@ from uuid import UUID
 from fuzz.logins import PASSWORD, SALT, USER, credential, predictable_logins
 from fuzz.plan import Visit, Who
 from fuzz.requests import Words
-from fuzz.visitor import REFUSED, Visitor, expected_answers
+from fuzz.visitor import REFUSED, Visitor, expected_responses
 from harness.kafka_client import KEYS, decode_response, encode, encode_header, part, request
 from harness.record_batches import record_batch
 from klamm.broker.kafka.sasl_connection import SaslConnection
@@ -27,7 +27,7 @@ from klamm.broker.security import authorizer
 from klamm.broker.security.sasl.exchange import Login
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.scram_credential import ScramMechanism
-from klamm.controller.decisions import remembered_responses as answers
+from klamm.controller.decisions import remembered_responses
 from klamm.proto.command_pb2 import (
     AlterScramCredentialsCommand,
     Command,
@@ -67,7 +67,7 @@ _BROKER: Final = {
 }
 _DECISIONS_MAX: Final = 2_000
 """What the broker remembers of who may do what. It is soon full, so that it cannot pass for a leak."""
-_ANSWERS_MAX: Final = 200
+_RESPONSES_MAX: Final = 200
 """The same for the answers that the controller remembers."""
 _BOTH: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -142,11 +142,11 @@ class Target:
     def begin(self, visit: Visit, who: Who) -> Visitor:
         """Opens a connection, and sends what the client has to say."""
         visitor = self.visitor(f"10.0.3.{self._port % 200}")
-        visitor.is_deaf = visit.is_deaf
+        visitor.has_unread_responses = visit.has_unread_responses
         if who is not Who.STRANGER:
             log_in(visitor, "admin" if who is Who.ADMIN else USER)
-            if visit.is_exact and not visit.is_deaf:
-                visitor.expected, visitor.valid = expected_answers(visit.frames), visit.valid
+            if visit.is_exact and not visit.has_unread_responses:
+                visitor.expected, visitor.valid = expected_responses(visit.frames), visit.valid
         visitor.send(visit.writes)
         return visitor
 
@@ -158,7 +158,7 @@ class Target:
             "connections": len(others),
             "strangers": len(strangers),
             "bytes of requests": limits._held_bytes + strangers._held_bytes,
-            "bytes of answers": self.context.unsent_answers.bytes,
+            "bytes of answers": self.context.unsent_responses.bytes,
         }
         left = [f"{count} {what}" for what, count in counts.items() if count]
         return ", ".join(left) or None
@@ -175,18 +175,18 @@ class Neighbour:
     def __init__(self, target: Target) -> None:
         self._target = target
         self._count = 0
-        self._answer: asyncio.Future[bytes] | None = None
+        self._response: asyncio.Future[bytes] | None = None
         self._connect()
 
     def _connect(self) -> None:
         self.visitor = self._target.visitor("10.0.2.1")
-        self.visitor.expected = expected_answers(())
-        self.visitor.on_answer = self._take
+        self.visitor.expected = expected_responses(())
+        self.visitor.on_response = self._take
         log_in(self.visitor, NEIGHBOUR)
 
-    def _take(self, answer: bytes) -> None:
-        assert self._answer is not None
-        self._answer.set_result(answer)
+    def _take(self, response: bytes) -> None:
+        assert self._response is not None
+        self._response.set_result(response)
 
     async def call(self, name: str, version: int, **fields: Any) -> Any:
         """Sends a request. Returns its answer, as kio has it."""
@@ -194,13 +194,13 @@ class Neighbour:
         self._count += 1
         frame = encode_header(KEYS[name], version, self._count, NEIGHBOUR, flexible=message.__flexible__)
         frame += encode(message)
-        self._answer = asyncio.get_running_loop().create_future()
+        self._response = asyncio.get_running_loop().create_future()
         assert self.visitor.expected is not None
-        self.visitor.expected.extend(expected_answers([frame]))
+        self.visitor.expected.extend(expected_responses([frame]))
         self.visitor.send([len(frame).to_bytes(4, "big") + frame])
         async with asyncio.timeout(30):
-            answer = await self._answer
-        return decode_response(name, version, answer[4:])
+            response = await self._response
+        return decode_response(name, version, response[4:])
 
     async def is_served(self) -> bool:
         """Writes a record, and reads it."""
@@ -303,7 +303,7 @@ def under_attack(seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) 
     with (
         predictable_logins(),
         patch.object(authorizer, "DECISIONS_MAX", _DECISIONS_MAX),
-        patch.object(answers, "ANSWERS_MAX", _ANSWERS_MAX),
+        patch.object(remembered_responses, "RESPONSES_MAX", _RESPONSES_MAX),
     ):
         return simulate(seed, main, controllers=1, brokers=1)
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 from klamm.broker.kafka.sasl_connection import SaslConnection
 
 PRODUCE_KEY: Final = 0
-_ANSWER: Final = struct.Struct(">ii")
+_RESPONSE: Final = struct.Struct(">ii")
 _READ_BYTES_MAX: Final = 64 * 1024
 REFUSED: Final = "a valid request has closed the connection"
 _NONE: Final = -1, -1
@@ -32,8 +32,8 @@ class Visitor(asyncio.Transport):
         self.peer = f"{host}:{port}"
         self.expected: deque[Expected] | None = None  # None: the client does not check the answers
         self.valid: Collection[int] = ()  # correlation ids of requests that the broker must answer
-        self.on_answer: Callable[[bytes], None] | None = None
-        self.is_deaf = False  # reads no answers
+        self.on_response: Callable[[bytes], None] | None = None
+        self.has_unread_responses = False  # reads no answers
         self.has_ended = False
         self._address = host, port
         self._complain = complain
@@ -84,7 +84,7 @@ class Visitor(asyncio.Transport):
     def leave(self) -> None:
         """Closes the connection from this side."""
         if not self._closing:
-            if self.expected and not (self.waits or self.is_deaf):
+            if self.expected and not (self.waits or self.has_unread_responses):
                 missing = [key for _, key in self.expected if key != PRODUCE_KEY]  # which may want no answer
                 if missing:
                     self._complain(f"no answer to a request for API {missing[0]}")
@@ -137,7 +137,7 @@ class Visitor(asyncio.Transport):
     def write(self, data: Any) -> None:
         if self._closing:
             return
-        if self.is_deaf:
+        if self.has_unread_responses:
             self._unread_bytes += len(data)
             if self._unread_bytes > self._unread_bytes_max and not self._writing_paused:
                 self._writing_paused = True
@@ -149,14 +149,14 @@ class Visitor(asyncio.Transport):
         """Takes whole answers: the broker never writes a part of one."""
         position = 0
         while position < len(data):
-            size, correlation_id = _ANSWER.unpack_from(data, position)
+            size, correlation_id = _RESPONSE.unpack_from(data, position)
             end = position + 4 + size
             if size < 4 or end > len(data):
                 self._complain(f"an answer of {size} bytes, in {len(data) - position} that were written")
                 return
             self._take(correlation_id)
-            if self.on_answer is not None:
-                self.on_answer(data[position + 4 : end])
+            if self.on_response is not None:
+                self.on_response(data[position + 4 : end])
             position = end
 
     def _take(self, correlation_id: int) -> None:
@@ -171,7 +171,7 @@ class Visitor(asyncio.Transport):
         self._complain("an answer that nobody waits for")
 
 
-def expected_answers(frames: Sequence[bytes]) -> deque[Expected]:
+def expected_responses(frames: Sequence[bytes]) -> deque[Expected]:
     """What answers these requests have. The broker closes the connection where one has no header."""
     return deque(
         (int.from_bytes(frame[4:8], "big", signed=True), int.from_bytes(frame[:2], "big")) if len(frame) >= 8 else _NONE

@@ -15,8 +15,8 @@ from klamm.broker.groups.classic.join import check_join
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import (
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     LeaveRequest,
     LeavingMember,
     OffsetCommitRequest,
@@ -37,7 +37,7 @@ class Call:
     """A request that has not been answered yet."""
 
     ticket: Ticket
-    answer: Any = LATER
+    response: Any = LATER
 
 
 def join(member_id: str = "", **changes: Any) -> JoinRequest:
@@ -57,7 +57,7 @@ def join(member_id: str = "", **changes: Any) -> JoinRequest:
     return JoinRequest(**(values | changes))
 
 
-def sync(joined: JoinAnswer, assignments: Mapping[str, bytes] | None = None, **changes: Any) -> SyncRequest:
+def sync(joined: JoinResult, assignments: Mapping[str, bytes] | None = None, **changes: Any) -> SyncRequest:
     values: dict[str, Any] = {
         "group_id": GROUP,
         "generation_id": joined.generation_id,
@@ -70,7 +70,7 @@ def sync(joined: JoinAnswer, assignments: Mapping[str, bytes] | None = None, **c
     return SyncRequest(**(values | changes))
 
 
-def heartbeat(joined: JoinAnswer, **changes: Any) -> HeartbeatRequest:
+def heartbeat(joined: JoinResult, **changes: Any) -> HeartbeatRequest:
     values: dict[str, Any] = {
         "group_id": GROUP,
         "generation_id": joined.generation_id,
@@ -117,7 +117,7 @@ class Shell:
         call = self._call()
         error = check_join(request, self.config)
         if error is not ErrorCode.NONE:
-            call.answer = JoinAnswer(error, request.member_id)
+            call.response = JoinResult(error, request.member_id)
             return call
         self._run(self.group.join(request, call.ticket, self.now))
         return call
@@ -132,7 +132,7 @@ class Shell:
         self._run(self.group.leave(request, call.ticket, self.now))
         return call
 
-    def heartbeat(self, joined: JoinAnswer, **changes: Any) -> ErrorCode:
+    def heartbeat(self, joined: JoinResult, **changes: Any) -> ErrorCode:
         return self.group.classic_heartbeat(heartbeat(joined, **changes), self.now)
 
     def lose_connection(self, call: Call) -> None:
@@ -191,8 +191,8 @@ class Shell:
             if isinstance(effect, Reply):
                 call = self.calls.get(effect.ticket)
                 if call is not None:
-                    assert call.answer is LATER, f"answered twice: {call.answer}, {effect.answer}"
-                    call.answer = effect.answer
+                    assert call.response is LATER, f"answered twice: {call.response}, {effect.response}"
+                    call.response = effect.response
             elif self._refusal is not None:
                 error, self._refusal = self._refusal, None
                 self._run(self.group.failed(effect.token, error, self.now))
@@ -206,28 +206,28 @@ def new_member(shell: Shell, **changes: Any) -> Call:
     """Joins with the member id that the group assigns; the answer may be LATER."""
     if changes.get("group_instance_id") is not None:
         return shell.join(join(**changes))
-    return shell.join(join(shell.join(join(**changes)).answer.member_id, **changes))
+    return shell.join(join(shell.join(join(**changes)).response.member_id, **changes))
 
 
-def assign(answers: list[JoinAnswer]) -> dict[str, bytes]:
+def assign(responses: list[JoinResult]) -> dict[str, bytes]:
     """Assigns each member its own id, with the generation."""
-    return {answer.member_id: f"{answer.member_id}@{answer.generation_id}".encode() for answer in answers}
+    return {response.member_id: f"{response.member_id}@{response.generation_id}".encode() for response in responses}
 
 
-def stable(shell: Shell, count: int, *, static: int = 0, **changes: Any) -> list[JoinAnswer]:
+def stable(shell: Shell, count: int, *, static: int = 0, **changes: Any) -> list[JoinResult]:
     """Makes a stable group of this many dynamic and static members. Returns their join answers, the leader's first."""
     calls = [new_member(shell, **changes)]
     for number in range(1, count + static):
         instance_id = f"i-{number}" if number >= count else None
         latest = new_member(shell, **changes, group_instance_id=instance_id)
         again = [
-            shell.join(join(call.answer.member_id, **changes, group_instance_id=instance_of(call.answer.member_id)))
+            shell.join(join(call.response.member_id, **changes, group_instance_id=instance_of(call.response.member_id)))
             for call in calls
         ]
         calls = [*again, latest]
-    answers = [call.answer for call in calls]
-    settle(shell, answers)
-    return answers
+    responses = [call.response for call in calls]
+    settle(shell, responses)
+    return responses
 
 
 def instance_of(member_id: str) -> str | None:
@@ -235,12 +235,12 @@ def instance_of(member_id: str) -> str | None:
     return "-".join(member_id.split("-")[:2]) if member_id.startswith("i-") else None
 
 
-def settle(shell: Shell, answers: list[JoinAnswer]) -> list[bytes]:
+def settle(shell: Shell, responses: list[JoinResult]) -> list[bytes]:
     """All members sync, the leader with an assignment, and the log commits it. Returns each member's assignment."""
     calls = []
-    for answer in answers:
-        assert answer.error is ErrorCode.NONE, answer
-        mine = assign(answers) if answer.leader == answer.member_id else {}
-        calls.append(shell.sync(sync(answer, mine, group_instance_id=instance_of(answer.member_id))))
+    for response in responses:
+        assert response.error is ErrorCode.NONE, response
+        mine = assign(responses) if response.leader == response.member_id else {}
+        calls.append(shell.sync(sync(response, mine, group_instance_id=instance_of(response.member_id))))
     shell.commit()
-    return [call.answer.assignment for call in calls]
+    return [call.response.assignment for call in calls]

@@ -13,7 +13,7 @@ from klamm.broker.groups.consumer.codec import parse_key, parse_value
 from klamm.broker.groups.consumer.group import ConsumerGroup
 from klamm.broker.groups.consumer.records import TopicMetadata
 from klamm.broker.groups.group_config import GroupConfig
-from klamm.broker.groups.group_request import ConsumerGroupHeartbeatAnswer, ConsumerGroupHeartbeatRequest
+from klamm.broker.groups.group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult
 from klamm.broker.groups.modern.heartbeat_pace import HeartbeatPace
 
 REBALANCE_TIMEOUT_MS = 10_000
@@ -55,7 +55,7 @@ class GroupUnderTest:
     log: list[StateRecord] = field(default_factory=list)
     now_ms: int = 0
     tickets: int = 0
-    answers: dict[int, Any] = field(default_factory=dict)
+    responses: dict[int, Any] = field(default_factory=dict)
     member_ids: Iterator[int] = field(default_factory=lambda: count(1))
     closed_connections: set[int] = field(default_factory=set)
 
@@ -84,8 +84,8 @@ class GroupUnderTest:
     def carry_out(self, effects: Effects) -> None:
         for effect in effects:
             if isinstance(effect, Reply):
-                assert effect.ticket not in self.answers, "answered twice"
-                self.answers[effect.ticket] = effect.answer
+                assert effect.ticket not in self.responses, "answered twice"
+                self.responses[effect.ticket] = effect.response
             elif isinstance(effect, Append):
                 self.log += effect.records
                 self.group.appended(effect.token)
@@ -99,19 +99,19 @@ class GroupUnderTest:
         self.now_ms = now_ms
         self.carry_out(self.group.tick(now_ms))
 
-    def ask(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatAnswer:
+    def ask(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResult:
         ticket = self.new_ticket()
         self.carry_out(self.group.heartbeat(request, ticket, self.now_ms))
-        answer = self.answers.pop(ticket)
-        assert isinstance(answer, ConsumerGroupHeartbeatAnswer)
-        return answer
+        response = self.responses.pop(ticket)
+        assert isinstance(response, ConsumerGroupHeartbeatResult)
+        return response
 
-    def join(self, member_id: str, *names: str, **fields: Any) -> ConsumerGroupHeartbeatAnswer:
+    def join(self, member_id: str, *names: str, **fields: Any) -> ConsumerGroupHeartbeatResult:
         return self.ask(join_request(member_id, *names, **fields))
 
     def beat(
         self, member_id: str, epoch: int, owned: Mapping[str, Iterable[int]] | None = None, **fields: Any
-    ) -> ConsumerGroupHeartbeatAnswer:
+    ) -> ConsumerGroupHeartbeatResult:
         partitions = None if owned is None else {topic_id(name): tuple(owned[name]) for name in owned}
         return self.ask(heartbeat_request(member_id, epoch, owned_partitions=partitions, **fields))
 
@@ -141,8 +141,10 @@ def join_request(member_id: str, *names: str, **fields: Any) -> ConsumerGroupHea
     return heartbeat_request(member_id, 0, **(values | fields))
 
 
-def assigned(answer: ConsumerGroupHeartbeatAnswer) -> dict[str, list[int]] | None:
+def assigned(response: ConsumerGroupHeartbeatResult) -> dict[str, list[int]] | None:
     """The assigned partitions, by topic name."""
-    if answer.assignment is None:
+    if response.assignment is None:
         return None
-    return {one.bytes.lstrip(b"\0").decode(): list(partitions) for one, partitions in sorted(answer.assignment.items())}
+    return {
+        one.bytes.lstrip(b"\0").decode(): list(partitions) for one, partitions in sorted(response.assignment.items())
+    }

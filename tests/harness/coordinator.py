@@ -15,8 +15,8 @@ from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import (
     NO_GENERATION,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     OffsetCommitRequest,
     OffsetFetchRequest,
     OffsetToCommit,
@@ -183,7 +183,7 @@ class CoordinatorUnderTest:
     ) -> tuple[str, int]:
         """Joins a group as its only member, with an assignment. Returns the member id and the generation."""
         request = join_request(group_id, topics=topics, session_timeout_ms=session_timeout_ms)
-        joined: JoinAnswer = await self.coordinator.join(request)
+        joined: JoinResult = await self.coordinator.join(request)
         assert joined.error is ErrorCode.NONE
         synced = await self.coordinator.sync(sync_request(group_id, joined))
         assert synced.error is ErrorCode.NONE
@@ -193,7 +193,7 @@ class CoordinatorUnderTest:
         return self.coordinator.heartbeat(HeartbeatRequest(group_id, generation, member_id, None))
 
 
-def sync_request(group_id: str, joined: JoinAnswer, **changes: Any) -> SyncRequest:
+def sync_request(group_id: str, joined: JoinResult, **changes: Any) -> SyncRequest:
     """The leader's request has one byte for each member as its assignment; a follower's has none."""
     assignments = {member.member_id: b"a" for member in joined.members}
     return SyncRequest(

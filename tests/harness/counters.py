@@ -162,7 +162,7 @@ class CounterCoordinator(Coordinator[CounterShard]):
         def appended(end_offset: Offset) -> None: ...
 
         def done(error: ErrorCode, in_log: bool) -> None:
-            shard.waiters.answer(ticket, error)
+            shard.waiters.respond(ticket, error)
 
         shard.queue.soon(Write((record(name, value),), appended, done, producer))
         try:

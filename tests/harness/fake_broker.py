@@ -188,7 +188,7 @@ class FakeCluster:
         self.message_bytes_max = MESSAGE_BYTES_MAX
         self.auto_create = False
         self.requests: list[Any] = []
-        self.lost_answers = 0  # how many CreateTopics requests are carried out but not answered
+        self.lost_responses = 0  # how many CreateTopics requests are carried out but not answered
         self._created: dict[bytes, pb.CreateTopicsResponse] = {}  # by request id, as the controllers remember them
         self.groups = FakeGroups()
         self.transactions = FakeTransactions(self)
@@ -229,13 +229,13 @@ class FakeCluster:
 
     def created(self, request: pb.CreateTopicsRequest) -> pb.CreateTopicsResponse:
         """Creates the topics, once for each request id."""
-        answer = self._created.get(request.request_id)
-        if answer is None:
-            answer = self._created[request.request_id] = pb.CreateTopicsResponse()
-            answer.result.topics.extend(
+        response = self._created.get(request.request_id)
+        if response is None:
+            response = self._created[request.request_id] = pb.CreateTopicsResponse()
+            response.result.topics.extend(
                 self._create(topic, request.command.validate_only) for topic in request.command.topics
             )
-        return answer
+        return response
 
     def _create(self, topic: command_pb2.CreatableTopic, validate_only: bool) -> command_pb2.CreatedTopic:
         if topic.name in self.topics:
@@ -332,21 +332,21 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         finally:
             self.waiting -= 1
         self.cluster.requests.append(request)
-        answers = []
+        responses = []
         broken = False
         for entry in request.partitions:
             fault = self.cluster.fault_for(entry.partition)
             if fault is not None and fault.held is not None:
                 await fault.held.wait()
             if fault is None or fault.append or (fault.error is None and not fault.break_stream):
-                answer = await self._append(request, entry)
+                response = await self._append(request, entry)
             else:
-                answer = self._answer(entry, ErrorCode.NONE)
+                response = self._response(entry, ErrorCode.NONE)
             if fault is not None and fault.error is not None:
-                answer = self._answer(entry, fault.error, message=fault.message)
+                response = self._response(entry, fault.error, message=fault.message)
             broken |= fault is not None and fault.break_stream
-            answers.append(answer)
-        return None if broken else pb.ProduceResponse(request_id=request.request_id, partitions=answers)
+            responses.append(response)
+        return None if broken else pb.ProduceResponse(request_id=request.request_id, partitions=responses)
 
     async def _append(
         self, request: pb.ProduceRequest, entry: pb.PartitionProduceRequest
@@ -357,16 +357,16 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         if code is ErrorCode.NONE and partition is not None and request.transactional_id:
             code = self.cluster.transactions.add(request, entry, partition)
         if code is not ErrorCode.NONE or partition is None:
-            return self._answer(entry, code)
+            return self._response(entry, code)
         code, base = partition.append(entry.records, self.cluster.message_bytes_max)
         async with partition.grown:
             partition.grown.notify_all()
-        return self._answer(entry, code, base)
+        return self._response(entry, code, base)
 
-    def _answer(
+    def _response(
         self, entry: pb.PartitionProduceRequest, code: ErrorCode, base: int = -1, message: str = ""
     ) -> pb.PartitionProduceResponse:
-        answer = pb.PartitionProduceResponse(
+        response = pb.PartitionProduceResponse(
             topic=entry.topic,
             partition=entry.partition,
             error_code=code,
@@ -375,19 +375,19 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
             log_append_time_ms=-1,
             log_start_offset=0,
         )
-        self._hint(answer, entry.topic, entry.partition, code)
-        return answer
+        self._hint(response, entry.topic, entry.partition, code)
+        return response
 
-    def _hint(self, answer: Any, topic: str, number: int, code: ErrorCode) -> None:
+    def _hint(self, response: Any, topic: str, number: int, code: ErrorCode) -> None:
         if code in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH):
             partition = self.cluster.partition(topic, number)
             if partition.leader is not None:
                 leader = self.cluster.brokers[partition.leader]
-                answer.current_leader.leader_id = leader.broker_id
-                answer.current_leader.leader_epoch = partition.leader_epoch
-                answer.current_leader.host = "127.0.0.1"
-                answer.current_leader.port = leader.port
-                answer.current_leader.topic_id = self.cluster.topics[topic][0].bytes
+                response.current_leader.leader_id = leader.broker_id
+                response.current_leader.leader_epoch = partition.leader_epoch
+                response.current_leader.host = "127.0.0.1"
+                response.current_leader.port = leader.port
+                response.current_leader.topic_id = self.cluster.topics[topic][0].bytes
 
     def _led_partition(self, topic: str, number: int, epoch: int) -> tuple[ErrorCode, FakePartition | None]:
         known = self.cluster.topics.get(topic)
@@ -409,16 +409,16 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self.cluster.requests.append(request)
         deadline = asyncio.get_running_loop().time() + request.max_wait_ms / 1000
         while True:
-            answers = []
+            responses = []
             size = 0
             for entry in request.partitions:
                 committed_only = request.isolation_level == pb.READ_COMMITTED
-                answers.append(self._fetch(entry, request.max_bytes - size, not size, committed_only))
-                size += len(answers[-1].records)
+                responses.append(self._fetch(entry, request.max_bytes - size, not size, committed_only))
+                size += len(responses[-1].records)
             remaining = deadline - asyncio.get_running_loop().time()
-            special = any(answer.error_code or answer.diverging_epoch_end_offset >= 0 for answer in answers)
+            special = any(response.error_code or response.diverging_epoch_end_offset >= 0 for response in responses)
             if size >= max(1, request.min_bytes) or special or remaining <= 0:
-                return pb.FetchResponse(partitions=answers)
+                return pb.FetchResponse(partitions=responses)
             await asyncio.sleep(min(0.005, remaining))
 
     def _fetch(
@@ -432,7 +432,7 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
             code = fault
         elif code is ErrorCode.NONE and entry.topic_id not in (b"", self.cluster.topics[entry.topic][0].bytes):
             code = ErrorCode.INCONSISTENT_TOPIC_ID
-        answer = pb.PartitionFetchResponse(
+        response = pb.PartitionFetchResponse(
             topic=entry.topic,
             partition=entry.partition,
             diverging_epoch_end_offset=-1,
@@ -440,28 +440,28 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
             high_watermark=-1,
         )
         if partition is not None:
-            answer.high_watermark, answer.last_stable_offset = partition.end_offset, partition.last_stable_offset
-            answer.log_start_offset = partition.log_start_offset
+            response.high_watermark, response.last_stable_offset = partition.end_offset, partition.last_stable_offset
+            response.log_start_offset = partition.log_start_offset
         if code is ErrorCode.NONE and partition is not None:
             if entry.last_fetched_epoch >= 0:
                 epoch, end_offset = partition.end_of_epoch(entry.last_fetched_epoch)
                 if epoch < entry.last_fetched_epoch or end_offset < entry.fetch_offset:
-                    answer.diverging_epoch, answer.diverging_epoch_end_offset = epoch, end_offset
-                    return answer
+                    response.diverging_epoch, response.diverging_epoch_end_offset = epoch, end_offset
+                    return response
             if not partition.log_start_offset <= entry.fetch_offset <= partition.end_offset:
                 code = ErrorCode.OFFSET_OUT_OF_RANGE
             else:
                 max_bytes = min(entry.partition_max_bytes, left_bytes)
                 end_offset = partition.last_stable_offset if committed_only else None
-                answer.records = partition.read(
+                response.records = partition.read(
                     entry.fetch_offset, max_bytes, min_one_batch=nothing_yet, end_offset=end_offset
                 )
                 for producer_id, first_offset, marker_offset in partition.aborted if committed_only else ():
                     if marker_offset >= entry.fetch_offset:
-                        answer.aborted_transactions.add(producer_id=producer_id, first_offset=first_offset)
-        answer.error_code = code
-        self._hint(answer, entry.topic, entry.partition, code)
-        return answer
+                        response.aborted_transactions.add(producer_id=producer_id, first_offset=first_offset)
+        response.error_code = code
+        self._hint(response, entry.topic, entry.partition, code)
+        return response
 
     async def ListOffsets(self, request: pb.ListOffsetsRequest, context: Any) -> pb.ListOffsetsResponse:
         await self.running.wait()
@@ -474,25 +474,25 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self, entry: pb.PartitionListOffsetsRequest, committed_only: bool
     ) -> pb.PartitionListOffsetsResponse:
         code, partition = self._led_partition(entry.topic, entry.partition, entry.current_leader_epoch)
-        answer = pb.PartitionListOffsetsResponse(
+        response = pb.PartitionListOffsetsResponse(
             topic=entry.topic, partition=entry.partition, error_code=code, timestamp=-1, offset=-1, leader_epoch=-1
         )
         if code is not ErrorCode.NONE or partition is None:
-            return answer
-        answer.leader_epoch = partition.leader_epoch
+            return response
+        response.leader_epoch = partition.leader_epoch
         if entry.timestamp == -1:
-            answer.offset = partition.last_stable_offset if committed_only else partition.end_offset
+            response.offset = partition.last_stable_offset if committed_only else partition.end_offset
         elif entry.timestamp == -2:
-            answer.offset = partition.log_start_offset
+            response.offset = partition.log_start_offset
         else:
             from klamm.proto.records.codec import read_batch
 
             for batch in partition.batches:
                 for number, record in enumerate(read_batch(batch.data)):
                     if record.timestamp >= entry.timestamp:
-                        answer.offset, answer.timestamp = batch.base_offset + number, record.timestamp
-                        return answer
-        return answer
+                        response.offset, response.timestamp = batch.base_offset + number, record.timestamp
+                        return response
+        return response
 
     # --- metadata and administration -----------------------------------------------------------------------------
 
@@ -559,11 +559,11 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
     async def CreateTopics(self, request: pb.CreateTopicsRequest, context: Any) -> pb.CreateTopicsResponse:
         await self.running.wait()
         self.cluster.requests.append(request)
-        answer = self.cluster.created(request)
-        if self.cluster.lost_answers:
-            self.cluster.lost_answers -= 1
+        response = self.cluster.created(request)
+        if self.cluster.lost_responses:
+            self.cluster.lost_responses -= 1
             await context.abort(grpc.StatusCode.UNAVAILABLE, "connection dropped")
-        return answer
+        return response
 
     async def DeleteTopics(self, request: pb.DeleteTopicsRequest, context: Any) -> pb.DeleteTopicsResponse:
         await self.running.wait()

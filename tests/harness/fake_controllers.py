@@ -13,7 +13,7 @@ from klamm.cluster.records import cluster_record
 from klamm.proto.command_pb2 import Command, CommandResponse, RegisterBrokerResult
 from klamm.proto.controller_pb2 import (
     BrokerHeartbeat,
-    BrokerHeartbeatAnswer,
+    BrokerHeartbeatResponse,
     DescribeQuorumRequest,
     DescribeQuorumResponse,
     FollowMetadataRequest,
@@ -44,7 +44,9 @@ class FakeQuorum:
         self.heartbeats: list[BrokerHeartbeat] = []
         self.follow_requests: list[FollowMetadataRequest] = []
         self.on_command: Callable[[Command], CommandResponse | ErrorCode] = lambda command: CommandResponse()
-        self.on_heartbeat: Callable[[BrokerHeartbeat], BrokerHeartbeatAnswer | None] = lambda _: BrokerHeartbeatAnswer()
+        self.on_heartbeat: Callable[[BrokerHeartbeat], BrokerHeartbeatResponse | None] = lambda _: (
+            BrokerHeartbeatResponse()
+        )
         self.snapshot_below = 0  # followers that start below this offset get a snapshot
         self.batches: Callable[[int], Sequence[MetadataBatch]] | None = None
         self.changed = asyncio.Event()
@@ -91,16 +93,16 @@ class FakeQuorum:
         self.commit(MetadataRecord(register_broker=record))
         return CommandResponse(register_broker=RegisterBrokerResult(broker_epoch=epoch, cluster_id=CLUSTER_ID))
 
-    def unfence_caught_up(self, heartbeat: BrokerHeartbeat) -> BrokerHeartbeatAnswer:
+    def unfence_caught_up(self, heartbeat: BrokerHeartbeat) -> BrokerHeartbeatResponse:
         """An `on_heartbeat` that unfences brokers, once they have caught up, unless they ask to be fenced."""
         broker = self.image().brokers.get(heartbeat.broker_id)  # type: ignore[call-overload]
         if broker is None or broker.broker_epoch != heartbeat.broker_epoch:
-            return BrokerHeartbeatAnswer(error_code=ErrorCode.STALE_BROKER_EPOCH)
+            return BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
         caught_up = heartbeat.metadata_end_offset > heartbeat.broker_epoch
         if broker.fenced and caught_up and not heartbeat.want_fence:
             change = BrokerRegistrationChangeRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch)
             self.commit(MetadataRecord(broker_registration_change=change))
-        return BrokerHeartbeatAnswer(is_fenced=broker.fenced, is_caught_up=caught_up)
+        return BrokerHeartbeatResponse(is_fenced=broker.fenced, is_caught_up=caught_up)
 
     def _wake(self) -> None:
         self.changed.set()
@@ -147,21 +149,21 @@ class FakeController(ControllerServicer):
             hint = -1 if self.quorum.active_id is None else self.quorum.active_id
             return CommandResponse(error_code=ErrorCode.NOT_CONTROLLER, active_controller_id=hint)
         self.quorum.commands.append(request)
-        answer = self.quorum.on_command(request)
-        return CommandResponse(error_code=answer) if isinstance(answer, ErrorCode) else answer
+        response = self.quorum.on_command(request)
+        return CommandResponse(error_code=response) if isinstance(response, ErrorCode) else response
 
     async def BrokerSession(
         self, request_iterator: AsyncIterator[BrokerHeartbeat], context: Any
-    ) -> AsyncIterator[BrokerHeartbeatAnswer]:
+    ) -> AsyncIterator[BrokerHeartbeatResponse]:
         async for heartbeat in request_iterator:
             await self._hang()
             if not self.is_active:
-                yield BrokerHeartbeatAnswer(error_code=ErrorCode.NOT_CONTROLLER)
+                yield BrokerHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)
                 return
             self.quorum.heartbeats.append(heartbeat)
-            answer = self.quorum.on_heartbeat(heartbeat)
-            if answer is not None:
-                yield answer
+            response = self.quorum.on_heartbeat(heartbeat)
+            if response is not None:
+                yield response
 
     async def FollowMetadata(self, request: FollowMetadataRequest, context: Any) -> AsyncIterator[MetadataBatch]:
         self.quorum.follow_requests.append(request)

@@ -112,7 +112,7 @@ class FakeGroups:
                 group.appended(effect.token)
                 pending += group.committed(effect.token, _now_ms())
             elif (future := self._waiting.get(effect.ticket)) is not None and not future.done():
-                future.set_result(effect.answer)
+                future.set_result(effect.response)
 
     async def tick_forever(self) -> None:
         while True:
@@ -180,22 +180,22 @@ class FakeGroupCalls:
             supports_skipping_assignment=True,
             reason=request.reason,
         )
-        answer = await self.cluster.groups.ask(request.group_id, "join", asked)
+        response = await self.cluster.groups.ask(request.group_id, "join", asked)
         return pb.JoinGroupResponse(
-            error_code=error or answer.error,
-            generation_id=answer.generation_id,
-            protocol_type=answer.protocol_type or "",
-            protocol_name=answer.protocol_name or "",
-            leader=answer.leader,
-            skip_assignment=answer.skip_assignment,
-            member_id=answer.member_id,
+            error_code=error or response.error,
+            generation_id=response.generation_id,
+            protocol_type=response.protocol_type or "",
+            protocol_name=response.protocol_name or "",
+            leader=response.leader,
+            skip_assignment=response.skip_assignment,
+            member_id=response.member_id,
             members=[
                 pb.JoinedMember(
                     member_id=member.member_id,
                     group_instance_id=member.group_instance_id or "",
                     metadata=member.metadata,
                 )
-                for member in answer.members
+                for member in response.members
             ],
         )
 
@@ -212,8 +212,8 @@ class FakeGroupCalls:
             protocol_name=request.protocol_name,
             assignments={entry.member_id: entry.assignment for entry in request.assignments},
         )
-        answer = await self.cluster.groups.ask(request.group_id, "sync", asked)
-        return pb.SyncGroupResponse(error_code=error or answer.error, assignment=answer.assignment)
+        response = await self.cluster.groups.ask(request.group_id, "sync", asked)
+        return pb.SyncGroupResponse(error_code=error or response.error, assignment=response.assignment)
 
     async def Heartbeat(self, request: pb.HeartbeatRequest, context: Any) -> pb.HeartbeatResponse:
         error, go_on = await self._refusal("Heartbeat")
@@ -222,8 +222,8 @@ class FakeGroupCalls:
         asked = HeartbeatRequest(
             request.group_id, request.generation_id, request.member_id, request.group_instance_id or None
         )
-        answer = self.cluster.groups.group(request.group_id).classic_heartbeat(asked, _now_ms())
-        return pb.HeartbeatResponse(error_code=error or answer)
+        response = self.cluster.groups.group(request.group_id).classic_heartbeat(asked, _now_ms())
+        return pb.HeartbeatResponse(error_code=error or response)
 
     async def LeaveGroup(self, request: pb.LeaveGroupRequest, context: Any) -> pb.LeaveGroupResponse:
         error, go_on = await self._refusal("LeaveGroup")
@@ -232,14 +232,14 @@ class FakeGroupCalls:
         members = tuple(
             LeavingMember(entry.member_id, entry.group_instance_id or None, entry.reason) for entry in request.members
         )
-        answer = await self.cluster.groups.ask(request.group_id, "leave", LeaveRequest(request.group_id, members))
+        response = await self.cluster.groups.ask(request.group_id, "leave", LeaveRequest(request.group_id, members))
         return pb.LeaveGroupResponse(
-            error_code=answer.error,
+            error_code=response.error,
             members=[
                 pb.LeftMember(
                     member_id=member.member_id, group_instance_id=member.group_instance_id or "", error_code=code
                 )
-                for member, code in answer.members
+                for member, code in response.members
             ],
         )
 
@@ -276,36 +276,36 @@ class FakeGroupCalls:
         wanted = [(entry.topic, entry.partition) for entry in request.partitions]
         if request.all_partitions:
             wanted = [place[1:] for place in offsets if place[0] == request.group_id]
-        answer = pb.OffsetFetchResponse()
+        response = pb.OffsetFetchResponse()
         for topic, partition in wanted:
             place = (request.group_id, topic, partition)
             if request.require_stable and self.cluster.transactions.is_unstable(place):
                 unstable = ErrorCode.UNSTABLE_OFFSET_COMMIT
-                answer.partitions.append(
+                response.partitions.append(
                     pb.FetchedOffset(topic=topic, partition=partition, offset=-1, leader_epoch=-1, error_code=unstable)
                 )
                 continue
             offset, epoch, metadata = offsets.get(place, (-1, -1, ""))
-            answer.partitions.append(
+            response.partitions.append(
                 pb.FetchedOffset(topic=topic, partition=partition, offset=offset, leader_epoch=epoch, metadata=metadata)
             )
-        return answer
+        return response
 
     async def OffsetDelete(self, request: pb.OffsetDeleteRequest, context: Any) -> pb.OffsetDeleteResponse:
         error, go_on = await self._refusal("OffsetDelete")
         if not go_on:
             return pb.OffsetDeleteResponse(error_code=error)
         groups = self.cluster.groups
-        answer = pb.OffsetDeleteResponse()
+        response = pb.OffsetDeleteResponse()
         for entry in request.partitions:
             subscribed = groups.group(request.group_id).is_subscribed_to(entry.topic)
             code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed else ErrorCode.NONE
             if not subscribed:
                 groups.offsets.pop((request.group_id, entry.topic, entry.partition), None)
-            answer.partitions.append(
+            response.partitions.append(
                 pb.CommittedPartition(topic=entry.topic, partition=entry.partition, error_code=code)
             )
-        return answer
+        return response
 
     async def ListGroups(self, request: pb.ListGroupsRequest, context: Any) -> pb.ListGroupsResponse:
         await self.running.wait()
@@ -328,15 +328,15 @@ class FakeGroupCalls:
 
     async def DescribeGroups(self, request: pb.DescribeGroupsRequest, context: Any) -> pb.DescribeGroupsResponse:
         error, go_on = await self._refusal("DescribeGroups")
-        answer = pb.DescribeGroupsResponse()
+        response = pb.DescribeGroupsResponse()
         for group_id in request.group_ids:
             known = self.cluster.groups.groups.get(group_id)
             if not go_on or known is None:
                 code = error or ErrorCode.GROUP_ID_NOT_FOUND
-                answer.groups.append(pb.DescribedGroup(group_id=group_id, error_code=code, state="Dead"))
+                response.groups.append(pb.DescribedGroup(group_id=group_id, error_code=code, state="Dead"))
                 continue
             group = known.described()
-            answer.groups.append(
+            response.groups.append(
                 pb.DescribedGroup(
                     group_id=group_id,
                     state=group.state.value,
@@ -356,11 +356,11 @@ class FakeGroupCalls:
                     ],
                 )
             )
-        return answer
+        return response
 
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, context: Any) -> pb.DeleteGroupsResponse:
         error, go_on = await self._refusal("DeleteGroups")
-        answer = pb.DeleteGroupsResponse()
+        response = pb.DeleteGroupsResponse()
         groups = self.cluster.groups
         for group_id in request.group_ids:
             code = error
@@ -370,8 +370,8 @@ class FakeGroupCalls:
                 if code is ErrorCode.NONE:
                     del groups.groups[group_id]
                     groups.offsets = {place: kept for place, kept in groups.offsets.items() if place[0] != group_id}
-            answer.groups.append(pb.DeletedGroup(group_id=group_id, error_code=error or code))
-        return answer
+            response.groups.append(pb.DeletedGroup(group_id=group_id, error_code=error or code))
+        return response
 
 
 def offset_errors(

@@ -72,11 +72,11 @@ class FakeRaft:
         if failure is not None and not self.apply_before_failing:
             raise failure
         self.commit_index += 1
-        answer = self.machine.apply(command, self.commit_index, self.term)
+        response = self.machine.apply(command, self.commit_index, self.term)
         await asyncio.sleep(0)
         if failure is not None:
             raise failure
-        return answer
+        return response
 
     async def change_voters(self, change: VoterChange, *, timeout_ms: int) -> None:
         if self.role is not RaftRole.LEADER:

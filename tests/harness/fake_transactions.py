@@ -201,13 +201,13 @@ class FakeTransactionCalls:
             self.cluster.next_producer_id += 1
             return pb.InitProducerIdResponse(producer_id=self.cluster.next_producer_id, producer_epoch=0)
         error, go_on = await self._transaction_refusal("InitProducerId")
-        answer = self.cluster.transactions.init(request) if go_on else pb.InitProducerIdResponse()
-        return pb.InitProducerIdResponse(error_code=error) if error else answer
+        response = self.cluster.transactions.init(request) if go_on else pb.InitProducerIdResponse()
+        return pb.InitProducerIdResponse(error_code=error) if error else response
 
     async def EndTransaction(self, request: pb.EndTransactionRequest, context: Any) -> pb.EndTransactionResponse:
         error, go_on = await self._transaction_refusal("EndTransaction")
-        answer = self.cluster.transactions.end(request) if go_on else pb.EndTransactionResponse()
-        return pb.EndTransactionResponse(error_code=error) if error else answer
+        response = self.cluster.transactions.end(request) if go_on else pb.EndTransactionResponse()
+        return pb.EndTransactionResponse(error_code=error) if error else response
 
     async def HoldProducerSession(
         self, heartbeats: AsyncIterator[pb.ProducerHeartbeat], context: Any
@@ -262,14 +262,14 @@ class FakeTransactionCalls:
         self, request: pb.DescribeTransactionsRequest, context: Any
     ) -> pb.DescribeTransactionsResponse:
         error, _ = await self._transaction_refusal("DescribeTransactions")
-        answer = pb.DescribeTransactionsResponse()
+        response = pb.DescribeTransactionsResponse()
         for name in request.transactional_ids:
             known = self.cluster.transactions.by_id.get(name)
             if error or known is None:
                 code = error or ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
-                answer.transactions.append(pb.DescribedTransaction(transactional_id=name, error_code=code))
+                response.transactions.append(pb.DescribedTransaction(transactional_id=name, error_code=code))
                 continue
-            answer.transactions.append(
+            response.transactions.append(
                 pb.DescribedTransaction(
                     transactional_id=name,
                     state=known.state,
@@ -284,21 +284,21 @@ class FakeTransactionCalls:
                     client_host="/127.0.0.1",
                 )
             )
-        return answer
+        return response
 
     async def DescribeProducers(
         self, request: pb.DescribeProducersRequest, context: Any
     ) -> pb.DescribeProducersResponse:
         await self.running.wait()
         wanted = {(entry.topic, entry.partition) for entry in request.partitions}
-        answer = pb.DescribeProducersResponse()
+        response = pb.DescribeProducersResponse()
         for name, (_, partitions) in self.cluster.topics.items():
             for partition in partitions:
                 if partition.leader != self.broker_id or (wanted and (name, partition.partition) not in wanted):
                     continue
                 if wanted or partition.open_transactions:
-                    answer.partitions.append(_described_producers(partition, open_only=not wanted))
-        return answer
+                    response.partitions.append(_described_producers(partition, open_only=not wanted))
+        return response
 
     async def AbortTransaction(self, request: pb.AbortTransactionRequest, context: Any) -> pb.AbortTransactionResponse:
         await self.running.wait()

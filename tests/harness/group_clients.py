@@ -10,10 +10,10 @@ from typing import Any, Final
 from harness.consumer_groups import heartbeat_request
 from harness.coordinator import CoordinatorUnderTest
 from klamm.broker.groups.group_request import (
-    ConsumerGroupHeartbeatAnswer,
+    ConsumerGroupHeartbeatResult,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     LeaveRequest,
     LeavingMember,
     SyncRequest,
@@ -98,7 +98,7 @@ class ClassicClient(Client):
         """Joins and syncs once. False: it must try again."""
         if not self.cooperative:
             self.owned = frozenset()
-        joined: JoinAnswer = await self.under_test.coordinator.join(self.join_request())
+        joined: JoinResult = await self.under_test.coordinator.join(self.join_request())
         if joined.error is ErrorCode.MEMBER_ID_REQUIRED:
             self.member_id = joined.member_id
             joined = await self.under_test.coordinator.join(self.join_request())
@@ -126,7 +126,7 @@ class ClassicClient(Client):
         self.owned = told
         return not revoked or await self.join()
 
-    def _share_out(self, joined: JoinAnswer) -> Mapping[str, bytes]:
+    def _share_out(self, joined: JoinResult) -> Mapping[str, bytes]:
         """As the leader. With a cooperative assignor, a partition that another member still owns must wait."""
         subscriptions = {each.member_id: ConsumerProtocolSubscription.decode(each.metadata) for each in joined.members}
         owners = {one: member_id for member_id, each in subscriptions.items() for one in each.owned_partitions}
@@ -189,7 +189,7 @@ class ConsumerClient(Client):
             await self.beat()
             await asyncio.sleep(0.5)
 
-    async def beat(self) -> ConsumerGroupHeartbeatAnswer:
+    async def beat(self) -> ConsumerGroupHeartbeatResult:
         under_test = self.under_test
         by_topic: dict[Any, list[int]] = {}
         for topic, number in sorted(self.owned):
@@ -202,20 +202,20 @@ class ConsumerClient(Client):
             subscribed_topic_names=self.topics,
             owned_partitions={topic_id: tuple(numbers) for topic_id, numbers in by_topic.items()},
         )
-        answer: ConsumerGroupHeartbeatAnswer = await under_test.coordinator.consumer_group_heartbeat(request)
-        if answer.error in _LOST:
+        response: ConsumerGroupHeartbeatResult = await under_test.coordinator.consumer_group_heartbeat(request)
+        if response.error in _LOST:
             self.lose()
             self.epoch = 0
-        elif answer.error is ErrorCode.NONE:
-            self.epoch = answer.member_epoch
-            if answer.assignment is not None:
+        elif response.error is ErrorCode.NONE:
+            self.epoch = response.member_epoch
+            if response.assignment is not None:
                 names = under_test.image.topic_names
                 self.owned = frozenset(
                     TopicPartition(names[topic_id], number)
-                    for topic_id, numbers in answer.assignment.items()
+                    for topic_id, numbers in response.assignment.items()
                     for number in numbers
                 )
-        return answer
+        return response
 
     async def close(self) -> None:
         await self.kill()

@@ -17,5 +17,5 @@ def wait_until_known_everywhere(cluster: LocalCluster) -> None:
 
 def _metadata_end_offsets(cluster: LocalCluster) -> list[int]:
     running = [spec for spec in cluster.layout.brokers if cluster.is_running(spec)]
-    answers = [cluster.observer.ask_broker(spec) for spec in running]
-    return [-1 if answer is None else answer.metadata_end_offset for answer in answers]
+    responses = [cluster.observer.ask_broker(spec) for spec in running]
+    return [-1 if response is None else response.metadata_end_offset for response in responses]

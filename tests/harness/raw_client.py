@@ -94,9 +94,9 @@ class RawBroker:
 
     def end_offset(self, topic: str, partition: int = 0) -> int:
         """The high watermark that the leader reports."""
-        answer = self._list_offsets(topic, partition)
-        assert answer.error_code == 0, answer
-        return int(answer.offset)
+        response = self._list_offsets(topic, partition)
+        assert response.error_code == 0, response
+        return int(response.offset)
 
     def leads(self, topic: str, partition: int = 0) -> bool:
         """True if this broker leads the partition: only a leader answers this call."""

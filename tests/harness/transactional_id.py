@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from harness.fake_clock import FakeClock
 from klamm.broker.coordination.effects import Append, Effects, StateRecord, Ticket, Token
 from klamm.broker.coordination.replay import LogRecord
-from klamm.broker.transactions.decisions import Answer, Request, TransactionContext, refused
+from klamm.broker.transactions.decisions import Request, Response, TransactionContext, refused
 from klamm.broker.transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
 from klamm.broker.transactions.records import parse_metadata, parse_transactional_id
 from klamm.broker.transactions.replay import TransactionReplay
@@ -51,7 +51,7 @@ class TransactionalId:
         self.coordinator_epoch = 0
         self.refusal: ErrorCode | None = None  # the log takes no batch, and says this
         self.markers: list[Markers] = []  # on their way
-        self.answers: dict[Ticket, Answer] = {}
+        self.responses: dict[Ticket, Response] = {}
         self._asked: dict[Ticket, Request] = {}  # not answered yet
         self._tickets = 0
         self._pending: list[_Pending] = []
@@ -100,24 +100,24 @@ class TransactionalId:
         self._carry_out(self.transaction.ask(request, ticket, self.clock.now_ms))
         return ticket
 
-    def ask(self, request: Request) -> Answer:
+    def ask(self, request: Request) -> Response:
         """Sends a request, and has the log replicated until there is an answer."""
         ticket = self.send(request)
         self.replicate()
-        return self.answers[ticket]
+        return self.responses[ticket]
 
     def is_waiting(self, ticket: Ticket) -> bool:
         return ticket in self._asked
 
-    def _reply(self, ticket: Ticket, answer: Answer) -> None:
+    def _reply(self, ticket: Ticket, response: Response) -> None:
         del self._asked[ticket]  # each is answered once
-        self.answers[ticket] = answer
+        self.responses[ticket] = response
 
     def _carry_out(self, effects: Effects) -> None:
         transaction = self.transaction
         for effect in effects:
             if not isinstance(effect, Append):
-                self._reply(effect.ticket, effect.answer)
+                self._reply(effect.ticket, effect.response)
             elif self.refusal is not None:
                 self._carry_out(transaction.failed(effect.token, self.refusal, self.clock.now_ms))
             else:
@@ -187,6 +187,8 @@ class TransactionalId:
         self.pass_time(0)
 
 
-def errors_of(answers: Sequence[Answer]) -> set[ErrorCode]:
+def errors_of(responses: Sequence[Response]) -> set[ErrorCode]:
     """All errors in some answers."""
-    return {error for answer in answers for error in (answer if isinstance(answer, tuple) else (answer.error,))}
+    return {
+        error for response in responses for error in (response if isinstance(response, tuple) else (response.error,))
+    }

@@ -13,6 +13,6 @@ T = TypeVar("T")
 
 def wait_for(condition: Callable[[], T], *, timeout_s: float = 30.0) -> T:
     """Calls the condition repeatedly until its result is true, and returns that result."""
-    answer = poll(condition, deadline=time.monotonic() + timeout_s)
-    assert answer, f"waited {timeout_s:g} s in vain"
-    return answer
+    response = poll(condition, deadline=time.monotonic() + timeout_s)
+    assert response, f"waited {timeout_s:g} s in vain"
+    return response

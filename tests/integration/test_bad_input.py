@@ -188,9 +188,9 @@ def test_record_above_max_message_bytes(cluster: LocalCluster, admin: Admin) -> 
         with pytest.raises(MessageSizeTooLargeError, match="max_request_size"):
             producer.send("small-messages", bytes(2_000_000)).get(timeout=CALL_SECONDS)
     with raw_leader(cluster, "small-messages") as broker:
-        answer = broker.produce("small-messages", bytes(record_batch([bytes(2_000)], timestamps=NOW_MS)))
-        assert answer.error_code == ErrorCode.MESSAGE_TOO_LARGE
-        assert re.search(r"2\d\d\d bytes.*max\.message\.bytes.*2000", answer.error_message)
+        response = broker.produce("small-messages", bytes(record_batch([bytes(2_000)], timestamps=NOW_MS)))
+        assert response.error_code == ErrorCode.MESSAGE_TOO_LARGE
+        assert re.search(r"2\d\d\d bytes.*max\.message\.bytes.*2000", response.error_message)
     with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
         consumer.assign([TopicPartition("small-messages", 0)])
         consumer.seek_to_beginning()
@@ -242,10 +242,10 @@ def test_batch_that_is_not_what_its_header_says(
         assert broker.produce(shared_topic, _GOOD).error_code == 0
         end_offset = broker.end_offset(shared_topic)
         for acks in (-1, 1):
-            answer = broker.produce(shared_topic, records, acks=acks)
-            assert answer.error_code == error, answer
-            assert complaint in answer.error_message
-            assert answer.base_offset == -1
+            response = broker.produce(shared_topic, records, acks=acks)
+            assert response.error_code == error, response
+            assert complaint in response.error_message
+            assert response.base_offset == -1
         assert broker.produce(shared_topic, _GOOD).base_offset == end_offset, "nothing of it was appended"
         assert served_offsets(broker.fetch(shared_topic, end_offset - 3).records)[:6] == [
             *range(end_offset - 3, end_offset + 3)
@@ -338,8 +338,8 @@ def test_requests_that_make_no_sense(cluster: LocalCluster, shared_topic: str) -
 
     with raw_leader(cluster, shared_topic) as broker:
         for partition in (-1, 1, 2**31 - 1):
-            answer = broker.produce(shared_topic, _GOOD, partition=partition)
-            assert answer.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            response = broker.produce(shared_topic, _GOOD, partition=partition)
+            assert response.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             assert broker.fetch(shared_topic, partition=partition).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert broker.produce("", _GOOD).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert broker.produce(shared_topic, _GOOD, topic_id=bytes(16)).error_code == ErrorCode.UNKNOWN_TOPIC_ID

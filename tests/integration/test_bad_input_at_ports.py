@@ -55,9 +55,9 @@ def cluster() -> Iterator[LocalCluster]:
 def _assert_served(cluster: LocalCluster) -> None:
     """Both nodes do what they are for, each call within its deadline."""
     with raw_leader(cluster, TOPIC) as broker:
-        answer = broker.produce(TOPIC, bytes(record_batch([b"value"], timestamps=NOW_MS)))
-        assert answer.error_code == 0
-        assert broker.fetch(TOPIC, answer.base_offset).records
+        response = broker.produce(TOPIC, bytes(record_batch([b"value"], timestamps=NOW_MS)))
+        assert response.error_code == 0
+        assert broker.fetch(TOPIC, response.base_offset).records
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         name = f"after-{time.monotonic_ns()}"
         admin.create_topics([NewTopic(name, 1, 1)], timeout_ms=CALL_MS)

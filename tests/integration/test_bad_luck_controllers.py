@@ -245,7 +245,7 @@ def test_rule_25_the_way_out_works(cluster: LocalCluster, records: AckedRecords,
     assert list(node.data_folder.glob(f"set-aside-*/{JOURNAL}")), "the damaged files are kept"
     cluster.start_node(victim)
     deadline = time.monotonic() + EXIT_SECONDS
-    while not (answer := cluster.observer.ask_controller(node)) or not answer.voter:
+    while not (response := cluster.observer.ask_controller(node)) or not response.voter:
         assert time.monotonic() < deadline, "it was not admitted"
         _change_metadata(cluster, 1)
     # It is needed now: the active one is gone.

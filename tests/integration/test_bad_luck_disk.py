@@ -121,9 +121,9 @@ def test_rule_27_the_only_replica_on_a_full_disk_refuses_and_serves_what_it_has(
     try:
         with raw_broker(cluster, 1) as broker:
             for _ in range(3):
-                answer = broker.produce("alone", batch)
-                assert answer.error_code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                assert ErrorCode.of(answer.error_code).retriable
+                response = broker.produce("alone", batch)
+                assert response.error_code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                assert ErrorCode.of(response.error_code).retriable
             cluster.wait_until(lambda: broker.fetch("alone").error_code == 0, what="reads from the only replica")
             assert served_offsets(broker.fetch("alone").records) == [0, 1, 2]
     finally:

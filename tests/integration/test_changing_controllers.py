@@ -77,9 +77,9 @@ async def remove(broker: PartitionlessBroker, node_id: int) -> None:
 
 async def voters(broker: PartitionlessBroker) -> set[int]:
     await broker.client.active(timeout_ms=TIMEOUT_MS)
-    answer = await broker.client.describe_quorum()
-    assert answer is not None
-    return {node.controller_id for node in answer.nodes}
+    response = await broker.client.describe_quorum()
+    assert response is not None
+    return {node.controller_id for node in response.nodes}
 
 
 async def under_load(broker: PartitionlessBroker, work: Callable[[], Coroutine[None, None, None]]) -> set[str]:

@@ -44,8 +44,8 @@ async def act(client: httpx.AsyncClient, action: str, node: str) -> str:
     """Presses a button of the live page, and returns what the console says."""
     (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/")).text)
     form = {"token": token, "action": action, "node": node}
-    answer = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
-    return str(answer.json()["text"])
+    response = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
+    return str(response.json()["text"])
 
 
 async def until(watcher: Watcher, condition: Callable[[ClusterView], T | None]) -> T:
@@ -104,8 +104,8 @@ def test_nodes_of_other_clusters_cannot_be_touched() -> None:
             assert 'data-can-break="no"' in page and 'id="act"' not in page
             (visit,) = visitors._visits.values()
             form = {"token": visit.form_token, "action": "cut off", "node": "broker-1"}
-            answer = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
-            assert "only nodes that `klamm up` has started" in answer.json()["text"]
+            response = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
+            assert "only nodes that `klamm up` has started" in response.json()["text"]
         await visitors.close()
 
     asyncio.run(main())

@@ -60,9 +60,9 @@ def _unfenced(seer: PartitionlessBroker, seen: PartitionlessBroker) -> bool:
 async def describe(broker: PartitionlessBroker) -> DescribeQuorumResponse:
     """The active controller's answer: while the broker knows none, any controller's would do."""
     await broker.client.active(timeout_ms=PATIENCE_MS)
-    answer = await broker.client.describe_quorum()
-    assert answer is not None
-    return answer
+    response = await broker.client.describe_quorum()
+    assert response is not None
+    return response
 
 
 def test_one_controller_from_start_to_first_topic_and_across_a_restart(tmp_path: Path) -> None:
@@ -73,10 +73,10 @@ def test_one_controller_from_start_to_first_topic_and_across_a_restart(tmp_path:
             assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
             assert len(broker.topic("first").partitions) == 3
             assert broker.topic("first").partitions[0].leader == 1
-            answer = await describe(broker)
-            assert (answer.active_controller_id, answer.ready, answer.voter) == (0, True, True)
-            assert answer.cluster_id == broker.image.cluster_id
-            return answer.cluster_id
+            result = await describe(broker)
+            assert (result.active_controller_id, result.ready, result.voter) == (0, True, True)
+            assert result.cluster_id == broker.image.cluster_id
+            return result.cluster_id
 
     async def go_on(quorum: ControllerProcesses, cluster_id: str) -> None:
         async with brokers(quorum, 1) as (broker,):
@@ -107,9 +107,9 @@ def test_three_controllers_go_on_when_the_active_one_is_killed(tmp_path: Path) -
                     assert len(broker.topic(f"topic-{round_number}").partitions) == 6
                 quorum.nodes[active].start()
                 quorum.nodes[active].wait_ready()
-                answer = await describe(started[0])
-                assert answer.active_controller_id != active
-                assert answer.controller_epoch == started[0].image.controller_epoch
+                result = await describe(started[0])
+                assert result.active_controller_id != active
+                assert result.controller_epoch == started[0].image.controller_epoch
             # Nobody was fenced or had to register again: the new controller gave everyone a full session.
             assert [broker.lifecycle.broker_epoch for broker in started] == epochs
             assert not any(broker.fenced for image in started[0].images[-3:] for broker in image.brokers.values())
@@ -150,7 +150,7 @@ def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_
             epoch = slow.lifecycle.broker_epoch
             slow.lifecycle._keep_within = lambda _: None  # type: ignore[method-assign]
             slow.lifecycle._interval_ms = 1_200
-            slow.lifecycle._answer_timeout_ms = 10_000
+            slow.lifecycle._response_timeout_ms = 10_000
             await until(lambda: witness.image.brokers[BrokerId(2)].fenced)
             await until(lambda: not witness.image.brokers[BrokerId(2)].fenced)
             assert slow.lifecycle.broker_epoch == epoch
@@ -325,10 +325,10 @@ def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
                 connection.sendall(junk)
         async with grpc.aio.insecure_channel(f"127.0.0.1:{quorum.nodes[0].port}") as channel:
             for service in ("", "klamm.v1.Controller", "klamm.v1.Raft"):
-                answer = await health_pb2_grpc.HealthStub(channel).Check(
+                response = await health_pb2_grpc.HealthStub(channel).Check(
                     health_pb2.HealthCheckRequest(service=service), timeout=5
                 )
-                assert answer.status == health_pb2.HealthCheckResponse.SERVING
+                assert response.status == health_pb2.HealthCheckResponse.SERVING
         async with brokers(quorum, 1) as (broker,):
             assert (await broker.create_topic("t", 1, 1)).error_code == ErrorCode.NONE
         assert quorum.nodes[0].running

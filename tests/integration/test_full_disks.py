@@ -78,10 +78,10 @@ def _fill_partition(cluster: LocalCluster, topic: str, partition: int) -> None:
     leader = cluster.wait_until(lambda: cluster.leader_of(topic, partition), what="a leader")
     batch = bytes(record_batch([os.urandom(BATCH)], timestamps=NOW_MS))
     with raw_broker(cluster, leader) as broker:
-        while not (answer := broker.produce(topic, batch, partition=partition)).error_code:
+        while not (response := broker.produce(topic, batch, partition=partition)).error_code:
             pass
-    assert answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR, answer
-    assert "disk is full" in answer.error_message
+    assert response.error_code == ErrorCode.KAFKA_STORAGE_ERROR, response
+    assert "disk is full" in response.error_message
 
 
 def _states(cluster: LocalCluster) -> list[str | None]:

@@ -42,5 +42,5 @@ def test_a_stranger_reaches_no_controller(cluster: LocalCluster) -> None:
     assert folder.stat().st_mode & 0o777 == 0o700
     # The same call by the user of the nodes arrives.
     with grpc.insecure_channel(cluster.layout.network.target(spec.address)) as channel:
-        answer = next(ControllerStub(channel).BrokerSession(iter([BrokerHeartbeat(broker_id=9, broker_epoch=1)])))
-        assert answer.error_code
+        response = next(ControllerStub(channel).BrokerSession(iter([BrokerHeartbeat(broker_id=9, broker_epoch=1)])))
+        assert response.error_code

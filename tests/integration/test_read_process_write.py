@@ -43,8 +43,8 @@ def named_coordinators(cluster: LocalCluster) -> set[int]:
     async def ask(address: str) -> int:
         host, port = address.split(":")
         async with KafkaClient.connect(host, int(port)) as client:
-            answer = await client.call("find_coordinator", 4, key_type=0, coordinator_keys=(GROUP,))
-            node_id: int = answer.coordinators[0].node_id
+            response = await client.call("find_coordinator", 4, key_type=0, coordinator_keys=(GROUP,))
+            node_id: int = response.coordinators[0].node_id
             return node_id
 
     async def ask_all() -> list[int]:

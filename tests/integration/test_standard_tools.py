@@ -49,8 +49,8 @@ def test_reflection_and_health(cluster: LocalCluster, node: str, service: str, m
         assert method in {each.name for each in found.method}
         health = health_pb2_grpc.HealthStub(channel)
         for name in ("", service):
-            answer = health.Check(health_pb2.HealthCheckRequest(service=name), timeout=10)
-            assert answer.status == health_pb2.HealthCheckResponse.SERVING
+            response = health.Check(health_pb2.HealthCheckRequest(service=name), timeout=10)
+            assert response.status == health_pb2.HealthCheckResponse.SERVING
 
 
 @pytest.mark.parametrize("node", ["broker-1", "controller-1"])

@@ -180,12 +180,12 @@ class _Session:
         topic, partition_number = self._leader.place
         request = ProduceRequest(None, _ACKS_ALL, REQUEST_TIMEOUT_MS, [(topic, [(partition_number, batch.data)])])
         try:
-            answer = connection.send(request)
+            response = connection.send(request)
         except KafkaError:
             self._draining = True
             return
         batch.under_way = True
-        task = asyncio.ensure_future(answer)
+        task = asyncio.ensure_future(response)
         self._requests[task] = None
         task.add_done_callback(partial(self._answered, batch))
 
@@ -200,10 +200,10 @@ class _Session:
                 raise failure
             self._draining = True
             return
-        [(_, [answer])] = task.result().topics
-        error = for_code(answer[1])
+        [(_, [response])] = task.result().topics
+        error = for_code(response[1])
         if error is NoError or error is DuplicateSequenceNumber:
-            self._acked(batch, answer[2] if error is NoError else -1)
+            self._acked(batch, response[2] if error is NoError else -1)
         elif error.retriable or (error is OutOfOrderSequenceNumber and batch is not self._unanswered[0]):
             self._draining = True
         else:
@@ -260,25 +260,25 @@ class _Leader:
     async def watch(self) -> None:
         """Asks for the leader from time to time."""
         while True:
-            answer = await self._ask(_MetadataRequest([self.place.topic], False))
-            if answer is not None:
-                self._take(answer)
+            response = await self._ask(_MetadataRequest([self.place.topic], False))
+            if response is not None:
+                self._take(response)
             await asyncio.sleep(_REFRESH_S)
 
-    def _take(self, answer: Any) -> None:
-        addresses = {node_id: (host, port) for node_id, host, port, _ in answer.brokers}
-        for _, _, _, partitions in answer.topics:
+    def _take(self, response: Any) -> None:
+        addresses = {node_id: (host, port) for node_id, host, port, _ in response.brokers}
+        for _, _, _, partitions in response.topics:
             for _, number, leader, epoch, *_ in partitions:
                 if number == self.place.partition and epoch >= self._epoch and leader in addresses:
                     self._address, self._epoch = addresses[leader], epoch
 
     async def new_producer_id(self) -> int | None:
         """Returns a new producer id; None if no broker gave one."""
-        answer = await self._ask(InitProducerIdRequest(None, 0))
-        if answer is None or for_code(answer.error_code) is not NoError:
+        response = await self._ask(InitProducerIdRequest(None, 0))
+        if response is None or for_code(response.error_code) is not NoError:
             await asyncio.sleep(_REFRESH_S)
             return None
-        return int(answer.producer_id)
+        return int(response.producer_id)
 
     async def _ask(self, request: Any) -> Any:
         """The answer of some broker; None if there is none."""

@@ -10,7 +10,7 @@ from typing import Final
 
 from klamm.broker.membership.client import ControllerClient
 from klamm.cluster.process.system_clock import SystemClock
-from klamm.controller.decisions.limits import ANSWERS_MAX
+from klamm.controller.decisions.limits import RESPONSES_MAX
 from klamm.deploy.local import LocalCluster
 from klamm.proto.command_pb2 import ELECTION_PREFERRED, Command, ElectLeadersCommand
 from klamm.proto.errors import ErrorCode
@@ -19,7 +19,7 @@ _AT_ONCE: Final = 100
 _COMMAND_MS_MAX: Final = 30_000
 
 
-def fill_remembered_answers(cluster: LocalCluster) -> None:
+def fill_remembered_responses(cluster: LocalCluster) -> None:
     """Returns once so many commands that change nothing are committed."""
     asyncio.run(_fill([(spec.host, spec.port) for spec in cluster.layout.controllers]))
 
@@ -27,7 +27,7 @@ def fill_remembered_answers(cluster: LocalCluster) -> None:
 async def _fill(controllers: list[tuple[str, int]]) -> None:
     client = ControllerClient(controllers, SystemClock())
     try:
-        for _ in range(0, ANSWERS_MAX, _AT_ONCE):
+        for _ in range(0, RESPONSES_MAX, _AT_ONCE):
             await asyncio.gather(*(_change_nothing(client) for _ in range(_AT_ONCE)))
     finally:
         await client.close()

@@ -30,7 +30,7 @@ from soak.client_process import Line
 from soak.judge import Lives, Verdict, judge, warm_up_s
 from soak.load import RECORD_BYTES, Load, measure_capacity
 from soak.page import COLUMNS, page, row, sparkline
-from soak.remembered_responses import fill_remembered_answers
+from soak.remembered_responses import fill_remembered_responses
 from soak.sampler import BEHIND, BLOCKS, METRICS, PROCESSOR, TASKS, WAITING, Sampler
 from soak.trend import Point
 
@@ -96,7 +96,7 @@ def soak(
     cluster: LocalCluster, minutes: float, restarts: int, folder: Path, rate: float | None
 ) -> tuple[Sampler, list[str], list[Point], list[str]]:
     """What was recorded, complaints, restarts, and facts for the reader."""
-    fill_remembered_answers(cluster)
+    fill_remembered_responses(cluster)
     if rate is None:
         print("measuring the capacity ...", file=sys.stderr, flush=True)
         capacity = measure_capacity(cluster, folder, CAPACITY_WARM_UP_S, CAPACITY_S)

@@ -38,13 +38,13 @@ from ..group_request import (
     GroupType,
     HeartbeatRequest,
     JoinRequest,
-    LeaveAnswer,
     LeaveRequest,
+    LeaveResult,
     LeavingMember,
     ListedGroup,
     OffsetCommitRequest,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
 )
 from ..records import group_metadata_record, parse_group_metadata
 from .join import join
@@ -208,16 +208,16 @@ class ClassicGroup:
     # --- the protocol ---
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a JoinAnswer, at once or when the rebalance is complete."""
+        """Replies with a JoinResult, at once or when the rebalance is complete."""
         join(self._rebalance, self._new_member_id, request, ticket, now_ms)
         return self._rebalance.sessions.take_effects()
 
     def sync(self, request: SyncRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a SyncAnswer: at once if the group is stable, else when the leader's assignment is committed."""
+        """Replies with a SyncResult: at once if the group is stable, else when the leader's assignment is committed."""
         rebalance = self._rebalance
         error = self._check_sync(request)
         if error is not ErrorCode.NONE:
-            rebalance.sessions.reply(ticket, SyncAnswer(error))
+            rebalance.sessions.reply(ticket, SyncResult(error))
             return rebalance.sessions.take_effects()
         member = rebalance.members[request.member_id]
         if rebalance.state is GroupState.COMPLETING_REBALANCE:
@@ -227,7 +227,7 @@ class ClassicGroup:
                 rebalance.take_assignment(request.assignments)
         else:
             rebalance.synced(member)
-            rebalance.sessions.reply(ticket, rebalance.sync_answer(member))
+            rebalance.sessions.reply(ticket, rebalance.sync_result(member))
         return rebalance.sessions.take_effects()
 
     def _check_sync(self, request: SyncRequest) -> ErrorCode:
@@ -274,10 +274,10 @@ class ClassicGroup:
         return ErrorCode.NONE
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a LeaveAnswer with an entry for each member. Administrators may give only the instance id."""
+        """Replies with a LeaveResult with an entry for each member. Administrators may give only the instance id."""
         rebalance = self._rebalance
         if rebalance.state is GroupState.DEAD:
-            rebalance.sessions.reply(ticket, LeaveAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE))
+            rebalance.sessions.reply(ticket, LeaveResult(ErrorCode.COORDINATOR_NOT_AVAILABLE))
             return rebalance.sessions.take_effects()
         before = rebalance.appends.last()
         outcomes = tuple((leaving, self._remove(leaving)) for leaving in request.members)
@@ -285,12 +285,12 @@ class ClassicGroup:
         if left and rebalance.state is not GroupState.EMPTY:
             names = ",".join(leaving.member_id or leaving.group_instance_id or "" for leaving in left[:10])
             rebalance.members_changed(now_ms, f"left: {names} ({left[0].reason or 'no reason given'})")
-        answer = LeaveAnswer(ErrorCode.NONE, outcomes)
+        result = LeaveResult(ErrorCode.NONE, outcomes)
         pending = rebalance.appends.last()
         if isinstance(pending, EmptyAppend) and pending is not before:
-            pending.then_reply(ticket, answer)
+            pending.then_reply(ticket, result)
         else:
-            rebalance.sessions.reply(ticket, answer)
+            rebalance.sessions.reply(ticket, result)
         return rebalance.sessions.take_effects()
 
     def _remove(self, leaving: LeavingMember) -> ErrorCode:

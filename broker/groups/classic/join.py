@@ -10,7 +10,7 @@ from ....proto.errors import ErrorCode
 from ...coordination.effects import Ticket
 from ...coordination.keys import fits
 from ..group_config import GroupConfig
-from ..group_request import UNKNOWN_MEMBER_ID, GroupState, JoinAnswer, JoinRequest
+from ..group_request import UNKNOWN_MEMBER_ID, GroupState, JoinRequest, JoinResult
 from .members import Member, member_of_request, size_of
 from .rebalance import Rebalance
 from .static_member import replace_static_member
@@ -54,7 +54,7 @@ def join(rebalance: Rebalance, new_member_id: NewMemberId, request: JoinRequest,
     error = _refusal(rebalance, request)
     if error is not ErrorCode.NONE:
         member_id = UNKNOWN_MEMBER_ID if error is ErrorCode.GROUP_MAX_SIZE_REACHED else request.member_id
-        rebalance.sessions.reply(ticket, JoinAnswer(error, member_id))
+        rebalance.sessions.reply(ticket, JoinResult(error, member_id))
         if error is ErrorCode.GROUP_MAX_SIZE_REACHED:
             _turn_away(rebalance, request, now_ms)
     elif request.member_id == UNKNOWN_MEMBER_ID:
@@ -119,7 +119,7 @@ def _join_as_new(
     elif instance_id is None and request.require_known_member_id:
         # KIP-394: otherwise a client whose answers are lost would leave a member behind with each attempt.
         rebalance.sessions.add_pending(member_id, now_ms + request.session_timeout_ms)
-        rebalance.sessions.reply(ticket, JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, member_id))
+        rebalance.sessions.reply(ticket, JoinResult(ErrorCode.MEMBER_ID_REQUIRED, member_id))
     else:
         _add(rebalance, request, member_id, ticket, now_ms)
 
@@ -138,7 +138,7 @@ def _join_again(rebalance: Rebalance, request: JoinRequest, ticket: Ticket, now_
         # The last answer was lost, or a follower joins again without a change: the generation goes on.
         leads = rebalance.members.is_leader(member.member_id)
         completing = rebalance.state is GroupState.COMPLETING_REBALANCE
-        rebalance.sessions.reply(ticket, rebalance.current_answer(member, with_members=leads and completing))
+        rebalance.sessions.reply(ticket, rebalance.current_result(member, with_members=leads and completing))
         return
     rebalance.members.update(member, request.protocols, request.rebalance_timeout_ms, request.session_timeout_ms)
     rebalance.sessions.await_join(member, ticket)

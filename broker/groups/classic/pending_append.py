@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from ....proto.errors import ErrorCode
 from ...coordination.effects import Ticket, Token
-from ..group_request import LeaveAnswer
+from ..group_request import LeaveResult
 
 
 class PendingAppend(Protocol):
@@ -81,15 +81,15 @@ class EmptyAppend:
 
     def __init__(self, reply: Callable[[Ticket, Any], None]) -> None:
         self._reply = reply
-        self._waiting: list[tuple[Ticket, LeaveAnswer]] = []
+        self._waiting: list[tuple[Ticket, LeaveResult]] = []
 
-    def then_reply(self, ticket: Ticket, answer: LeaveAnswer) -> None:
-        self._waiting.append((ticket, answer))
+    def then_reply(self, ticket: Ticket, result: LeaveResult) -> None:
+        self._waiting.append((ticket, result))
 
     def committed(self, now_ms: int) -> None:
-        for ticket, answer in self._waiting:
-            self._reply(ticket, answer)
+        for ticket, result in self._waiting:
+            self._reply(ticket, result)
 
     def failed(self, error: ErrorCode, in_log: bool, now_ms: int) -> None:
         for ticket, _ in self._waiting:
-            self._reply(ticket, LeaveAnswer(error))
+            self._reply(ticket, LeaveResult(error))

@@ -29,7 +29,7 @@ from ....proto.errors import ErrorCode
 from ...coordination.append_errors import error_of_append
 from ...coordination.effects import Append, StateRecord, Ticket, Token
 from ..group_config import GroupConfig
-from ..group_request import UNKNOWN_MEMBER_ID, GroupState, JoinAnswer, SyncAnswer
+from ..group_request import UNKNOWN_MEMBER_ID, GroupState, JoinResult, SyncResult
 from ..records import GroupMetadata, MemberMetadata, group_metadata_record
 from .initial_delay import InitialDelay
 from .members import Member
@@ -99,12 +99,12 @@ class Rebalance:
         if not self.members.pending_sync:
             self._sync_deadline_ms = None
 
-    def current_answer(
+    def current_result(
         self, member: Member, *, with_members: bool, leader: str | None = None, skip_assignment: bool = False
-    ) -> JoinAnswer:
+    ) -> JoinResult:
         """The answer that tells a member of the current generation."""
         name = self.protocol_name or ""
-        return JoinAnswer(
+        return JoinResult(
             error=ErrorCode.NONE,
             member_id=member.member_id,
             generation_id=self.generation_id,
@@ -198,7 +198,7 @@ class Rebalance:
         )
         for member in self.members:
             leads = self.members.is_leader(member.member_id)
-            self.sessions.answer_join(member, self.current_answer(member, with_members=leads), now_ms)
+            self.sessions.respond_to_join(member, self.current_result(member, with_members=leads), now_ms)
         self.members.pending_sync = {member.member_id for member in self.members}
         self._sync_deadline_ms = now_ms + self.members.rebalance_timeout_ms
         self.sessions.arm(self._sync_deadline_ms)
@@ -228,12 +228,12 @@ class Rebalance:
         name = self.members.select_protocol() if len(self.members) else None
         for member in self.members:
             if member.join_ticket is not None:
-                answer = JoinAnswer(
+                result = JoinResult(
                     ErrorCode.NONE, member.member_id, self.generation_id, self.protocol_type, protocol_name=name
                 )
-                self.sessions.reply(member.join_ticket, answer)
+                self.sessions.reply(member.join_ticket, result)
             if member.sync_ticket is not None:
-                self.sessions.reply(member.sync_ticket, SyncAnswer(ErrorCode.REBALANCE_IN_PROGRESS))
+                self.sessions.reply(member.sync_ticket, SyncResult(ErrorCode.REBALANCE_IN_PROGRESS))
             member.join_ticket = member.sync_ticket = None
         self._transition(GroupState.DEAD)
 
@@ -264,14 +264,14 @@ class Rebalance:
         self._transition(GroupState.STABLE)
         for member in self.members:
             member.assignment = assignments[member.member_id]
-            self.sessions.answer_sync(member, self.sync_answer(member), now_ms)
+            self.sessions.respond_to_sync(member, self.sync_result(member), now_ms)
 
     def _awaits_assignment_of(self, generation_id: int) -> bool:
         """False once another rebalance has begun: nobody waits for the assignment any more."""
         return self.state is GroupState.COMPLETING_REBALANCE and self.generation_id == generation_id
 
-    def sync_answer(self, member: Member) -> SyncAnswer:
-        return SyncAnswer(ErrorCode.NONE, self.protocol_type, self.protocol_name, member.assignment)
+    def sync_result(self, member: Member) -> SyncResult:
+        return SyncResult(ErrorCode.NONE, self.protocol_type, self.protocol_name, member.assignment)
 
     def assignment_failed(self, generation_id: int, error: ErrorCode, now_ms: int) -> None:
         if not self._awaits_assignment_of(generation_id):
@@ -282,7 +282,7 @@ class Rebalance:
     def _fail_syncs(self, error: ErrorCode, now_ms: int) -> None:
         for member in self.members:
             member.assignment = b""
-            self.sessions.answer_sync(member, SyncAnswer(error), now_ms)
+            self.sessions.respond_to_sync(member, SyncResult(error), now_ms)
 
     # --- the log ---
 

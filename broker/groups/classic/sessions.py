@@ -10,7 +10,7 @@ from typing import Any
 
 from ....proto.errors import ErrorCode
 from ...coordination.effects import Effects, Reply, Ticket
-from ..group_request import JoinAnswer, SyncAnswer
+from ..group_request import JoinResult, SyncResult
 from .members import Member, Members
 
 
@@ -27,8 +27,8 @@ class Sessions:
         effects, self.effects = self.effects, []
         return effects
 
-    def reply(self, ticket: Ticket, answer: Any) -> None:
-        self.effects.append(Reply(ticket, answer))
+    def reply(self, ticket: Ticket, result: Any) -> None:
+        self.effects.append(Reply(ticket, result))
 
     # --- time ---
 
@@ -65,27 +65,27 @@ class Sessions:
     def await_join(self, member: Member, ticket: Ticket) -> None:
         """A member joins again. If an earlier request of it still waits, its client has given up on that one."""
         if member.join_ticket is not None:
-            self.reply(member.join_ticket, JoinAnswer(ErrorCode.REBALANCE_IN_PROGRESS, member.member_id))
+            self.reply(member.join_ticket, JoinResult(ErrorCode.REBALANCE_IN_PROGRESS, member.member_id))
         self.members.set_joined(member, True, ticket)
 
     def await_sync(self, member: Member, ticket: Ticket) -> None:
         """A member waits for its assignment, like `await_join`."""
         if member.sync_ticket is not None:
-            self.reply(member.sync_ticket, SyncAnswer(ErrorCode.REBALANCE_IN_PROGRESS))
+            self.reply(member.sync_ticket, SyncResult(ErrorCode.REBALANCE_IN_PROGRESS))
         member.syncing, member.sync_ticket = True, ticket
 
-    def answer_join(self, member: Member, answer: JoinAnswer, now_ms: int) -> None:
+    def respond_to_join(self, member: Member, result: JoinResult, now_ms: int) -> None:
         """Answers the JoinGroup of a member, if its client still waits. Its session begins again."""
         if member.join_ticket is not None:
-            self.reply(member.join_ticket, answer)
+            self.reply(member.join_ticket, result)
         self.members.set_joined(member, False)
         member.is_new, member.member_epoch = False, None
         self.touch(member, now_ms)
 
-    def answer_sync(self, member: Member, answer: SyncAnswer, now_ms: int) -> None:
+    def respond_to_sync(self, member: Member, result: SyncResult, now_ms: int) -> None:
         """Answers the SyncGroup of a member in the same way."""
         if member.sync_ticket is not None:
-            self.reply(member.sync_ticket, answer)
+            self.reply(member.sync_ticket, result)
         if member.syncing:
             member.syncing, member.sync_ticket = False, None
             self.touch(member, now_ms)
@@ -93,7 +93,7 @@ class Sessions:
     def remove(self, member: Member) -> None:
         """Removes a member and answers its waiting requests. The caller then sees to the rebalance."""
         if member.join_ticket is not None:
-            self.reply(member.join_ticket, JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID))
+            self.reply(member.join_ticket, JoinResult(ErrorCode.UNKNOWN_MEMBER_ID))
         if member.sync_ticket is not None:
-            self.reply(member.sync_ticket, SyncAnswer(ErrorCode.UNKNOWN_MEMBER_ID))
+            self.reply(member.sync_ticket, SyncResult(ErrorCode.UNKNOWN_MEMBER_ID))
         self.members.remove(member.member_id)

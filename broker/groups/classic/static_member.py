@@ -13,7 +13,7 @@ from ....cluster.invariant import invariant
 from ....proto.consumer_protocol import ConsumerProtocolError, ConsumerProtocolSubscription
 from ....proto.errors import ErrorCode
 from ...coordination.effects import Ticket
-from ..group_request import CONSUMER_PROTOCOL_TYPE, GroupState, JoinAnswer, JoinRequest, SyncAnswer
+from ..group_request import CONSUMER_PROTOCOL_TYPE, GroupState, JoinRequest, JoinResult, SyncResult
 from .members import Member
 from .rebalance import Rebalance
 
@@ -33,9 +33,9 @@ def replace_static_member(rebalance: Rebalance, request: JoinRequest, new_id: st
         *(request.group_id, instance_id, old.member_id, new_id),
     )
     if old.join_ticket is not None:
-        rebalance.sessions.reply(old.join_ticket, JoinAnswer(ErrorCode.FENCED_INSTANCE_ID, old.member_id))
+        rebalance.sessions.reply(old.join_ticket, JoinResult(ErrorCode.FENCED_INSTANCE_ID, old.member_id))
     if old.sync_ticket is not None:
-        rebalance.sessions.reply(old.sync_ticket, SyncAnswer(ErrorCode.FENCED_INSTANCE_ID))
+        rebalance.sessions.reply(old.sync_ticket, SyncResult(ErrorCode.FENCED_INSTANCE_ID))
     member = members.rename_static(old, new_id)
     members.update(member, request.protocols, request.rebalance_timeout_ms, request.session_timeout_ms)
     member.client_id, member.client_host = request.client_id, request.client_host
@@ -88,26 +88,26 @@ class StaticMemberAppend:
         rebalance, member = self.rebalance, self.member
         leads = rebalance.members.is_leader(member.member_id)
         if self.supports_skipping_assignment:
-            answer = rebalance.current_answer(member, with_members=leads, skip_assignment=leads)
+            result = rebalance.current_result(member, with_members=leads, skip_assignment=leads)
         else:
             # The old id of the leader is told, so that a leader that came back does not see itself as the leader, and
             # makes no assignment, which the stable group would ignore. Newer clients are told so (KIP-814).
-            answer = rebalance.current_answer(member, with_members=False, leader=self.leader_before)
-        rebalance.sessions.answer_join(member, answer, now_ms)
+            result = rebalance.current_result(member, with_members=False, leader=self.leader_before)
+        rebalance.sessions.respond_to_join(member, result, now_ms)
 
     def failed(self, error: ErrorCode, in_log: bool, now_ms: int) -> None:
         """Restores the old member id, unless the log may have the new one: then the client joins and is replaced."""
         if not self._is_current():
             return
         rebalance, members = self.rebalance, self.rebalance.members
-        answer = JoinAnswer(
+        result = JoinResult(
             error=error,
             generation_id=rebalance.generation_id,
             protocol_type=rebalance.protocol_type,
             protocol_name=rebalance.protocol_name,
             leader=self.leader_before,
         )
-        rebalance.sessions.answer_join(self.member, answer, now_ms)
+        rebalance.sessions.respond_to_join(self.member, result, now_ms)
         if in_log:
             return
         back = members.rename_static(self.member, self.old.member_id)

@@ -29,8 +29,8 @@ from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
     UNKNOWN_MEMBER_ID,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     Partitions,
     SyncRequest,
 )
@@ -64,18 +64,18 @@ class ClassicJoin:
         self._config = config
         self._new_member_id = new_member_id
 
-    def decide(self) -> JoinAnswer:
+    def decide(self) -> JoinResult:
         """The answer. If it is no error, it may go out once the records of `change` are committed."""
         request, state = self._request, self._state
         holder = None if request.group_instance_id is None else state.static_member(request.group_instance_id)
         known = holder or state.members.get(request.member_id)
         error = self._refusal(known)
         if error is not ErrorCode.NONE:
-            return JoinAnswer(error, request.member_id)
+            return JoinResult(error, request.member_id)
         if request.member_id == UNKNOWN_MEMBER_ID and request.group_instance_id is None:
             member_id = self._new_member_id(request.client_id)
             if request.require_known_member_id:  # KIP-394
-                return JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, member_id)
+                return JoinResult(ErrorCode.MEMBER_ID_REQUIRED, member_id)
             return self._join(ConsumerGroupMember(member_id))
         if request.group_instance_id is None:
             return self._join(known or ConsumerGroupMember(request.member_id))
@@ -90,12 +90,12 @@ class ClassicJoin:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         return ErrorCode.NONE
 
-    def _join_as_static(self, holder: ConsumerGroupMember | None, instance_id: str) -> JoinAnswer:
+    def _join_as_static(self, holder: ConsumerGroupMember | None, instance_id: str) -> JoinResult:
         """A client without a member id has restarted, and takes over from the last holder of its instance id."""
         member_id = self._request.member_id
         if member_id != UNKNOWN_MEMBER_ID:
             error = _check_holder(holder, member_id)
-            return JoinAnswer(error, member_id) if holder is None or error is not ErrorCode.NONE else self._join(holder)
+            return JoinResult(error, member_id) if holder is None or error is not ErrorCode.NONE else self._join(holder)
         new_id = self._new_member_id(instance_id)
         if holder is None:
             return self._join(ConsumerGroupMember(new_id))
@@ -103,13 +103,13 @@ class ClassicJoin:
         self.change.replace(holder, successor)
         return self._join(successor)
 
-    def _join(self, member: ConsumerGroupMember) -> JoinAnswer:
+    def _join(self, member: ConsumerGroupMember) -> JoinResult:
         request, change = self._request, self.change
         try:
             subscription = ConsumerProtocolSubscription.decode(request.protocols[0][1])
         except ConsumerProtocolError as error:
             logger.info("group_subscription_unreadable group=%s error=%s", self._state.group_id, error)
-            return JoinAnswer(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, request.member_id)
+            return JoinResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, request.member_id)
         change.put(
             replace(
                 member,
@@ -130,10 +130,10 @@ class ClassicJoin:
             after = take_step(change, self._topics, self._config.assignors, member.member_id, owned)
         except InvalidTopicRegexError as error:  # of another member
             logger.warning("group_regex_not_resolved group=%s error=%s", self._state.group_id, error)
-            return JoinAnswer(ErrorCode.UNKNOWN_SERVER_ERROR, request.member_id)
+            return JoinResult(ErrorCode.UNKNOWN_SERVER_ERROR, request.member_id)
         if after is None:
-            return JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID)  # it gives up its partitions, and joins again
-        return JoinAnswer(
+            return JoinResult(ErrorCode.UNKNOWN_MEMBER_ID)  # it gives up its partitions, and joins again
+        return JoinResult(
             ErrorCode.NONE,
             member_id=after.member_id,
             generation_id=after.member_epoch,

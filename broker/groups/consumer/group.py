@@ -27,22 +27,22 @@ from ..classic.members import size_of
 from ..group_config import GroupConfig
 from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     DescribedConsumerGroup,
     DescribedGroup,
     GroupState,
     GroupType,
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
-    LeaveAnswer,
+    JoinResult,
     LeaveRequest,
+    LeaveResult,
     LeavingMember,
     ListedGroup,
     OffsetCommitRequest,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
 )
 from ..modern.heartbeat_pace import HeartbeatPace
 from ..modern.member_deadlines import MemberDeadlines
@@ -168,7 +168,7 @@ class ConsumerGroup:
 
     def committed(self, token: Token, now_ms: int) -> Effects:
         pending = self._pending.pop(token)
-        return [Reply(ticket, answer) for ticket, answer, _ in pending.waiting]
+        return [Reply(ticket, result) for ticket, result, _ in pending.waiting]
 
     def failed(self, token: Token, error: ErrorCode, now_ms: int) -> Effects:
         pending = self._pending.pop(token)
@@ -186,7 +186,7 @@ class ConsumerGroup:
 
     def die(self) -> Effects:
         """Joins that wait for the place of a static member must ask the classic group that has replaced this one."""
-        retry = ConsumerGroupHeartbeatAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        retry = ConsumerGroupHeartbeatResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         return [Reply(ticket, retry) for ticket in self._succession.end()]
 
     def _write(self, change: GroupChange, now_ms: int, before: Sequence[StateRecord] = ()) -> Effects:
@@ -207,11 +207,11 @@ class ConsumerGroup:
     def _downgrade(self) -> Downgrade:
         return Downgrade(self._state, self._topics.topics, self._config, self._new_member_id, self._wall_ms)
 
-    def _then(self, appends: Effects, ticket: Ticket, answer: Any, failed: _Failed) -> Effects:
+    def _then(self, appends: Effects, ticket: Ticket, result: Any, failed: _Failed) -> Effects:
         """Replies once these appends and all before them are committed."""
         if not self._pending:
-            return [Reply(ticket, answer)]
-        next(reversed(self._pending.values())).waiting.append((ticket, answer, failed))
+            return [Reply(ticket, result)]
+        next(reversed(self._pending.values())).waiting.append((ticket, result, failed))
         return appends
 
     # --- time ---
@@ -299,7 +299,7 @@ class ConsumerGroup:
         now_ms: int,
         before: Sequence[StateRecord] = (),
     ) -> Effects:
-        """Replies with a ConsumerGroupHeartbeatAnswer.
+        """Replies with a ConsumerGroupHeartbeatResult.
 
         :param before: records to write before the group's own, in the same batch: they replace a classic group by this
             one. They are not written if the request is refused.
@@ -323,8 +323,8 @@ class ConsumerGroup:
         loaded = "" if known is None else known.subscribed_topic_regex
         self._topics.asked_by(request.subscribed_topic_regex, request.sees_topic, loaded)
         heartbeat = Heartbeat(request, self._state, self._topics, self._config.consumer)
-        answer = heartbeat.decide()
-        if answer.error is ErrorCode.UNRELEASED_INSTANCE_ID:
+        result = heartbeat.decide()
+        if result.error is ErrorCode.UNRELEASED_INSTANCE_ID:
             holder_id = self._state.static_members[request.group_instance_id or ""]
             dead_from_ms = self._succession.dead_from_ms(holder_id, asked_ms)
             if dead_from_ms is not None and now_ms < dead_from_ms:
@@ -333,22 +333,22 @@ class ConsumerGroup:
             if dead_from_ms is not None:
                 logger.info("group_member_replaced group=%s member=%s reason=disconnected", self.group_id, holder_id)
                 heartbeat = Heartbeat(request, self._state, self._topics, self._config.consumer, holder_id)
-                answer = heartbeat.decide()
-        if answer.error is not ErrorCode.NONE:
+                result = heartbeat.decide()
+        if result.error is not ErrorCode.NONE:
             self._topics.look_again()
-            return [Reply(ticket, answer)]
+            return [Reply(ticket, result)]
         if not is_leaving(request):
-            answer = self._expect_next(request, heartbeat.change, answer, now_ms)
+            result = self._expect_next(request, heartbeat.change, result, now_ms)
         appends = self._write(heartbeat.change, now_ms, before)
-        return self._then(appends, ticket, answer, ConsumerGroupHeartbeatAnswer)
+        return self._then(appends, ticket, result, ConsumerGroupHeartbeatResult)
 
     def _expect_next(
         self,
         request: ConsumerGroupHeartbeatRequest,
         change: GroupChange,
-        answer: ConsumerGroupHeartbeatAnswer,
+        result: ConsumerGroupHeartbeatResult,
         now_ms: int,
-    ) -> ConsumerGroupHeartbeatAnswer:
+    ) -> ConsumerGroupHeartbeatResult:
         """The answer, with the time of the member's next heartbeat."""
         config, member = self._config.consumer, change.members[request.member_id]
         if member.member_id in self._state.members:
@@ -361,7 +361,7 @@ class ConsumerGroup:
         interval_ms = self._pace.interval_ms(self._changed_ms, config.heartbeat_interval_ms, now_ms)
         if member.instance_id is not None:
             self._succession.heard(member.member_id, request.connection_id, now_ms + interval_ms)
-        return replace(answer, heartbeat_interval_ms=interval_ms)
+        return replace(result, heartbeat_interval_ms=interval_ms)
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
         """LeaveGroup belongs to the classic protocol, but administrators also remove members of this one with it."""
@@ -371,7 +371,7 @@ class ConsumerGroup:
             logger.info("group_members_removed group=%s members=%s", self.group_id, ",".join(sorted(removed)[:10]))
         told = tuple((member, found if isinstance(found, ErrorCode) else ErrorCode.NONE) for member, found in outcomes)
         appends = self._write(self._fencing(removed), now_ms) if removed else []
-        return self._then(appends, ticket, LeaveAnswer(ErrorCode.NONE, told), LeaveAnswer)
+        return self._then(appends, ticket, LeaveResult(ErrorCode.NONE, told), LeaveResult)
 
     def _leaving_member(self, leaving: LeavingMember) -> str | ErrorCode:
         """The id of the member, which the request names by its id, its instance id or both; or the error."""
@@ -398,34 +398,34 @@ class ConsumerGroup:
         self._is_too_large_to_downgrade = True
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a JoinAnswer. Nobody waits for other members."""
+        """Replies with a JoinResult. Nobody waits for other members."""
         self._topics.asked_by(None, request.sees_topic)
         joining = ClassicJoin(request, self._state, self._topics, self._config.consumer, self._new_member_id)
-        answer = joining.decide()
-        if answer.error is not ErrorCode.NONE:
+        result = joining.decide()
+        if result.error is not ErrorCode.NONE:
             self._topics.look_again()
-            return [Reply(ticket, answer)]
-        if answer.member_id in self._state.members:
-            self._deadlines.extend_session(answer.member_id, request.session_timeout_ms, now_ms)
+            return [Reply(ticket, result)]
+        if result.member_id in self._state.members:
+            self._deadlines.extend_session(result.member_id, request.session_timeout_ms, now_ms)
         appends = self._write(joining.change, now_ms)
-        self._classic_deadlines.joined(answer.member_id, request.rebalance_timeout_ms, now_ms)
-        return self._then(appends, ticket, answer, lambda error: JoinAnswer(error, request.member_id))
+        self._classic_deadlines.joined(result.member_id, request.rebalance_timeout_ms, now_ms)
+        return self._then(appends, ticket, result, lambda error: JoinResult(error, request.member_id))
 
     def sync(self, request: SyncRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a SyncAnswer: the partitions that the member has now."""
+        """Replies with a SyncResult: the partitions that the member has now."""
         member = find_classic_member(self._state, request)
         if isinstance(member, ErrorCode):
-            return [Reply(ticket, SyncAnswer(member))]
+            return [Reply(ticket, SyncResult(member))]
         error = check_sync(self._state, member, request)
         if error is ErrorCode.REBALANCE_IN_PROGRESS:
             self._classic_deadlines.told_to_join(member.member_id, member.rebalance_timeout_ms, now_ms)
         if error is not ErrorCode.NONE:
-            return [Reply(ticket, SyncAnswer(error))]
+            return [Reply(ticket, SyncResult(error))]
         self._deadlines.extend_session(member.member_id, self._session_ms(member), now_ms)
         self._classic_deadlines.forget(member.member_id)
         assignment = encoded_assignment(member, member.assigned_partitions, self._topics.topics)
-        answer = SyncAnswer(ErrorCode.NONE, CONSUMER_PROTOCOL_TYPE, request.protocol_name, assignment)
-        return self._then([], ticket, answer, SyncAnswer)
+        result = SyncResult(ErrorCode.NONE, CONSUMER_PROTOCOL_TYPE, request.protocol_name, assignment)
+        return self._then([], ticket, result, SyncResult)
 
     def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
         """Takes the same time in a group of any size."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from ....proto.errors import ErrorCode
 from ..group_config import ConsumerGroupConfig
-from ..group_request import ConsumerGroupHeartbeatAnswer, ConsumerGroupHeartbeatRequest
+from ..group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult
 from ..modern.topic_regex import InvalidTopicRegexError
 from .change import GroupChange
 from .heartbeat_check import check_epoch, check_instance, check_released, is_full, is_leaving, refuse
@@ -44,7 +44,7 @@ class Heartbeat:
         self._config = config
         self._dead_member_id = dead_member_id
 
-    def decide(self) -> ConsumerGroupHeartbeatAnswer:
+    def decide(self) -> ConsumerGroupHeartbeatResult:
         """The answer. If it is no error, it may go out once the records of `change` are committed."""
         try:
             return self._leave() if is_leaving(self._request) else self._beat()
@@ -53,10 +53,10 @@ class Heartbeat:
             message = f"SubscribedTopicRegex `{pattern}` is not a valid regular expression: {error}."
             return refuse(ErrorCode.INVALID_REGULAR_EXPRESSION, message)
 
-    def _beat(self) -> ConsumerGroupHeartbeatAnswer:
+    def _beat(self) -> ConsumerGroupHeartbeatResult:
         change, request = self.change, self._request
         member = self._member()
-        if isinstance(member, ConsumerGroupHeartbeatAnswer):
+        if isinstance(member, ConsumerGroupHeartbeatResult):
             return member
         change.put(_updated(member, request))
         before_step = change.members[member.member_id]
@@ -65,7 +65,7 @@ class Heartbeat:
             message = "The consumer group member is in a unknown state. The member must abandon all its partitions."
             return refuse(ErrorCode.FENCED_MEMBER_EPOCH, message)
         tell = is_full(request) or after.assigned_partitions != before_step.assigned_partitions
-        return ConsumerGroupHeartbeatAnswer(
+        return ConsumerGroupHeartbeatResult(
             ErrorCode.NONE,
             member_id=after.member_id,
             member_epoch=after.member_epoch,
@@ -73,7 +73,7 @@ class Heartbeat:
             assignment=as_partitions(after.assigned_partitions) if tell else None,
         )
 
-    def _member(self) -> ConsumerGroupMember | ConsumerGroupHeartbeatAnswer:
+    def _member(self) -> ConsumerGroupMember | ConsumerGroupHeartbeatResult:
         """The member that sent the request, new or known; or why it is refused."""
         state, request = self._state, self._request
         member_id, instance_id = request.member_id, request.group_instance_id
@@ -96,7 +96,7 @@ class Heartbeat:
 
     def _take_over(
         self, holder: ConsumerGroupMember, member_id: str, instance_id: str
-    ) -> ConsumerGroupMember | ConsumerGroupHeartbeatAnswer:
+    ) -> ConsumerGroupMember | ConsumerGroupHeartbeatResult:
         """A static member joins, and its instance id is known.
 
         The same process may join again, like any member. Another process must wait until the first has left or is known
@@ -113,7 +113,7 @@ class Heartbeat:
         self.change.replace(holder, successor)
         return successor
 
-    def _leave(self) -> ConsumerGroupHeartbeatAnswer:
+    def _leave(self) -> ConsumerGroupHeartbeatResult:
         request = self._request
         member_id, instance_id = request.member_id, request.group_instance_id
         if instance_id is not None:
@@ -134,10 +134,10 @@ class Heartbeat:
         logger.info(
             "group_member_left group=%s member=%s epoch=%d", self._state.group_id, member_id, request.member_epoch
         )
-        return ConsumerGroupHeartbeatAnswer(ErrorCode.NONE, member_id=member_id, member_epoch=request.member_epoch)
+        return ConsumerGroupHeartbeatResult(ErrorCode.NONE, member_id=member_id, member_epoch=request.member_epoch)
 
 
-def _unknown_member(member_id: str, group_id: str) -> ConsumerGroupHeartbeatAnswer:
+def _unknown_member(member_id: str, group_id: str) -> ConsumerGroupHeartbeatResult:
     return refuse(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not a member of group {group_id}.")
 
 

@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from ....proto.errors import ErrorCode
 from ...coordination.keys import fits
-from ..group_request import ConsumerGroupHeartbeatAnswer, ConsumerGroupHeartbeatRequest, Partitions
+from ..group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult, Partitions
 from .member import JOIN_EPOCH, LEAVE_EPOCH, LEAVE_FOR_A_WHILE_EPOCH, ConsumerGroupMember
 from .records import HeldPartitions
 
@@ -18,11 +18,11 @@ SUBSCRIBED_TOPICS_MAX = 100_000
 """More than a cluster of this size has topics."""
 OWNED_PARTITIONS_MAX = 1_000_000
 
-Refusal = ConsumerGroupHeartbeatAnswer | None
+Refusal = ConsumerGroupHeartbeatResult | None
 
 
-def refuse(error: ErrorCode, message: str) -> ConsumerGroupHeartbeatAnswer:
-    return ConsumerGroupHeartbeatAnswer(error, message)
+def refuse(error: ErrorCode, message: str) -> ConsumerGroupHeartbeatResult:
+    return ConsumerGroupHeartbeatResult(error, message)
 
 
 def check_request(request: ConsumerGroupHeartbeatRequest, assignors: Collection[str]) -> Refusal:
@@ -94,8 +94,8 @@ def check_epoch(member: ConsumerGroupMember, received: int, owned: Partitions | 
     """
     if received in (JOIN_EPOCH, member.member_epoch):
         return None
-    answer_may_be_lost = received < member.member_epoch and received == member.previous_member_epoch
-    if answer_may_be_lost and owned is not None and _is_within(owned, member.assigned_partitions):
+    response_may_be_lost = received < member.member_epoch and received == member.previous_member_epoch
+    if response_may_be_lost and owned is not None and _is_within(owned, member.assigned_partitions):
         # It owns no more than the lost answer allowed it: it gets that answer again.
         return None
     how = "greater" if received > member.member_epoch else "smaller"

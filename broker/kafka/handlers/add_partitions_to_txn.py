@@ -51,7 +51,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         return schema.AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, error_code=error, results_by_transaction=())
 
-    async def answer(transaction: Any) -> Any:
+    async def result(transaction: Any) -> Any:
         added = AddPartitionsRequest(
             transactional_id=transaction.transactional_id,
             producer_id=transaction.producer_id,
@@ -68,7 +68,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     return schema.AddPartitionsToTxnResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.INVALID_REQUEST if too_many else ErrorCode.NONE,
-        results_by_transaction=() if too_many else tuple(await ask_each(request.transactions, answer)),
+        results_by_transaction=() if too_many else tuple(await ask_each(request.transactions, result)),
     )
 
 

@@ -32,8 +32,8 @@ async def change_voters(context: RequestContext, command: Command, cluster_id: s
         response = await context.commands.submit(command, timeout_ms)
         error, message = ErrorCode.of(response.error_code), response.error_message
     added = command.HasField("add_controller")
-    answer = context.schema.AddRaftVoterResponse if added else context.schema.RemoveRaftVoterResponse
-    return answer(throttle_time=NO_THROTTLE, error_code=error, error_message=error_message(error, message))
+    result = context.schema.AddRaftVoterResponse if added else context.schema.RemoveRaftVoterResponse
+    return result(throttle_time=NO_THROTTLE, error_code=error, error_message=error_message(error, message))
 
 
 def _command(request: Any) -> Command:

@@ -25,8 +25,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
     response = await context.commands.submit(Command(alter_client_quotas=command), TIMEOUT_MS)
     if response.error_code:
         error = ErrorCode.of(response.error_code)
-        return _answer(context, [_refused(entity, error, response.error_message) for entity in entities])
-    return _answer(context, response.alter_client_quotas.entities)
+        return _response(context, [_refused(entity, error, response.error_message) for entity in entities])
+    return _response(context, response.alter_client_quotas.entities)
 
 
 def _entity(entry: Any) -> list[QuotaEntityPart]:
@@ -37,7 +37,7 @@ def _refused(entity: list[QuotaEntityPart], error: ErrorCode, message: str = "")
     return AlteredQuotaEntity(entity=entity, error_code=error, error_message=message)
 
 
-def _answer(context: RequestContext, outcomes: Any) -> Any:
+def _response(context: RequestContext, outcomes: Any) -> Any:
     schema = context.schema
     entries = []
     for outcome in outcomes:

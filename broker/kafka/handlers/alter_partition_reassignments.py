@@ -30,7 +30,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     ]
     may_change = get(request, "allow_replication_factor_change", True)
     if not entries:
-        return _answer(request, context, ErrorCode.NONE, "", [])
+        return _response(request, context, ErrorCode.NONE, "", [])
     command = AlterPartitionReassignmentsCommand(partitions=entries, keep_replication_factor=not may_change)
     response = await context.commands.submit(
         Command(alter_partition_reassignments=command), milliseconds(request.timeout)
@@ -39,10 +39,10 @@ async def handle(request: Any, context: RequestContext) -> Any:
         (ErrorCode.of(outcome.error_code), outcome.error_message)
         for outcome in response.alter_partition_reassignments.partitions
     ]
-    return _answer(request, context, ErrorCode.of(response.error_code), response.error_message, outcomes)
+    return _response(request, context, ErrorCode.of(response.error_code), response.error_message, outcomes)
 
 
-def _answer(
+def _response(
     request: Any, context: RequestContext, error: ErrorCode, message: str, outcomes: list[tuple[ErrorCode, str]]
 ) -> Any:
     schema, remaining = context.schema, iter(outcomes)

@@ -29,9 +29,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
     response = await context.commands.submit(Command(alter_scram_credentials=command), TIMEOUT_MS)
     if response.error_code:
         error = ErrorCode.of(response.error_code)
-        return _answer(context, [(user, error, response.error_message) for user in users])
+        return _response(context, [(user, error, response.error_message) for user in users])
     altered = response.alter_scram_credentials.users
-    return _answer(context, [(each.user, ErrorCode.of(each.error_code), each.error_message) for each in altered])
+    return _response(context, [(each.user, ErrorCode.of(each.error_code), each.error_message) for each in altered])
 
 
 def _upsertion(wanted: Any) -> security_pb2.ScramCredential:
@@ -44,7 +44,7 @@ def _upsertion(wanted: Any) -> security_pb2.ScramCredential:
     ).to_message()
 
 
-def _answer(context: RequestContext, outcomes: list[tuple[str, ErrorCode, str]]) -> Any:
+def _response(context: RequestContext, outcomes: list[tuple[str, ErrorCode, str]]) -> Any:
     schema = context.schema
     return schema.AlterUserScramCredentialsResponse(
         throttle_time=NO_THROTTLE,

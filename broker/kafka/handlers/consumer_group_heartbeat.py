@@ -17,7 +17,7 @@ from typing import Any, Final
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ...groups.consumer.member import JOIN_EPOCH
-from ...groups.group_request import ConsumerGroupHeartbeatAnswer, ConsumerGroupHeartbeatRequest, Partitions
+from ...groups.group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult, Partitions
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get
 
@@ -27,16 +27,16 @@ _UNCHANGED_MS: Final = -1
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds with the member's state in its group. An error refuses the whole request."""
-    answer = await context.groups.consumer_group_heartbeat(_asked(request, context))
+    result = await context.groups.consumer_group_heartbeat(_asked(request, context))
     schema = context.schema
     return schema.ConsumerGroupHeartbeatResponse(
         throttle_time=NO_THROTTLE,
-        error_code=answer.error,
-        error_message=answer.message or None,
-        member_id=answer.member_id,
-        member_epoch=answer.member_epoch,
-        heartbeat_interval=timedelta(milliseconds=answer.heartbeat_interval_ms),
-        assignment=_assignment(answer, schema),
+        error_code=result.error,
+        error_message=result.message or None,
+        member_id=result.member_id,
+        member_epoch=result.member_epoch,
+        heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
+        assignment=_assignment(result, schema),
     )
 
 
@@ -81,12 +81,12 @@ def _owned(topics: Any) -> Partitions | None:
     return {topic_id: tuple(sorted(partitions)) for topic_id, partitions in owned.items()}
 
 
-def _assignment(answer: ConsumerGroupHeartbeatAnswer, schema: Any) -> Any:
-    if answer.assignment is None or answer.error is not ErrorCode.NONE:
+def _assignment(result: ConsumerGroupHeartbeatResult, schema: Any) -> Any:
+    if result.assignment is None or result.error is not ErrorCode.NONE:
         return None
     return schema.Assignment(
         topic_partitions=tuple(
             schema.TopicPartitions(topic_id=topic_id, partitions=partitions)
-            for topic_id, partitions in answer.assignment.items()
+            for topic_id, partitions in result.assignment.items()
         )
     )

@@ -24,13 +24,13 @@ async def handle(request: Any, context: RequestContext) -> Any:
     command = CreateAclsCommand(entries=map(entry_message, request.creations))
     response = await context.commands.submit(Command(create_acls=command), TIMEOUT_MS)
     if response.error_code:
-        return _answer(context, [(ErrorCode.of(response.error_code), response.error_message)] * count)
-    return _answer(
+        return _response(context, [(ErrorCode.of(response.error_code), response.error_message)] * count)
+    return _response(
         context, [(ErrorCode.of(entry.error_code), entry.error_message) for entry in response.create_acls.entries]
     )
 
 
-def _answer(context: RequestContext, outcomes: list[tuple[ErrorCode, str]]) -> Any:
+def _response(context: RequestContext, outcomes: list[tuple[ErrorCode, str]]) -> Any:
     schema = context.schema
     return schema.CreateAclsResponse(
         throttle_time=NO_THROTTLE,

@@ -24,12 +24,12 @@ _REFUSED_VERSION: Final = 3
 async def handle(request: Any, context: RequestContext) -> Any:
     """Decides each topic separately. Responds once this broker has the new partitions in its metadata."""
     times_named = Counter(topic.name for topic in request.topics)
-    answers = {
-        name: _answer(context, name, ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
+    results = {
+        name: _response(context, name, ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
         for name, times in times_named.items()
         if times > 1
     }
-    growing = [topic for topic in request.topics if topic.name not in answers]
+    growing = [topic for topic in request.topics if topic.name not in results]
     if growing:
         image = context.broker.image()
         sizes = {name: len(topic.partitions) for name in times_named if (topic := image.topics.get(name))}
@@ -41,12 +41,12 @@ async def handle(request: Any, context: RequestContext) -> Any:
         )
         for topic in growing if response.error_code else ():
             error = ErrorCode.of(response.error_code)
-            answers[topic.name] = _answer(context, topic.name, error, response.error_message)
+            results[topic.name] = _response(context, topic.name, error, response.error_message)
         for outcome in response.create_partitions.topics:
             error = ErrorCode.of(outcome.error_code)
-            answers[outcome.name] = _answer(context, outcome.name, error, outcome.error_message)
+            results[outcome.name] = _response(context, outcome.name, error, outcome.error_message)
     return context.schema.CreatePartitionsResponse(
-        throttle_time=NO_THROTTLE, results=tuple(answers[name] for name in times_named)
+        throttle_time=NO_THROTTLE, results=tuple(results[name] for name in times_named)
     )
 
 
@@ -63,7 +63,7 @@ def _growing(topic: Any, first_partition: int) -> CreatePartitionsTopic:
     )
 
 
-def _answer(context: RequestContext, name: str, error: ErrorCode, message: str) -> Any:
+def _response(context: RequestContext, name: str, error: ErrorCode, message: str) -> Any:
     return context.schema.CreatePartitionsTopicResult(
         name=name, error_code=error, error_message=error_message(error, message)
     )

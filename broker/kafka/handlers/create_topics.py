@@ -34,14 +34,14 @@ FLEXIBLE: Final = 5
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Decides each topic separately. Responds once this broker has the new topics in its metadata."""
     times_named = Counter(topic.name for topic in request.topics)
-    answers: dict[str, bytes] = {}
+    results: dict[str, bytes] = {}
     creatable: dict[str, Any] = {}
     for topic in request.topics:
         error = _error(topic, times_named[topic.name])
         if error is None:
             creatable[topic.name] = topic
         else:
-            answers[topic.name] = encoded(_refused(context, topic.name, *error))
+            results[topic.name] = encoded(_refused(context, topic.name, *error))
     if creatable:
         command = CreateTopicsCommand(topics=map(_creatable, creatable.values()), validate_only=request.validate_only)
         response = await context.commands.submit(
@@ -50,17 +50,17 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         )
         for name in creatable if response.error_code else ():
             refused = _refused(context, name, ErrorCode.of(response.error_code), response.error_message)
-            answers[name] = encoded(refused)
+            results[name] = encoded(refused)
         settings, time_slice = _Settings(context), TimeSlice()
         for created in response.create_topics.topics:
-            answers[created.name] = encoded(_answer(context, created, creatable[created.name], settings))
+            results[created.name] = encoded(_response(context, created, creatable[created.name], settings))
             await time_slice.pause()
-    answer = WireWriter(context.api_version >= FLEXIBLE)
-    answer.int32(0)  # throttle time
-    answer.count(len(times_named))
-    answer.raw(b"".join([answers[name] for name in times_named]))
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+    result = WireWriter(context.api_version >= FLEXIBLE)
+    result.int32(0)  # throttle time
+    result.count(len(times_named))
+    result.raw(b"".join([results[name] for name in times_named]))
+    result.tags(NO_TAGS)
+    return result.getvalue()
 
 
 def _error(topic: Any, times_named: int) -> tuple[ErrorCode, str] | None:
@@ -129,7 +129,7 @@ def _may_see_settings(context: RequestContext, name: str) -> bool:
     return context.allows(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, name, audited=False)
 
 
-def _answer(context: RequestContext, created: CreatedTopic, topic: Any, settings: _Settings) -> Any:
+def _response(context: RequestContext, created: CreatedTopic, topic: Any, settings: _Settings) -> Any:
     if created.error_code:
         return _refused(context, created.name, ErrorCode.of(created.error_code), created.error_message)
     described: dict[str, Any] = {"configs": (), "topic_config_error_code": ErrorCode.TOPIC_AUTHORIZATION_FAILED}

@@ -23,15 +23,15 @@ async def handle(request: Any, context: RequestContext) -> Any:
     command = DeleteAclsCommand(filters=map(filter_message, request.filters))
     response = await context.commands.submit(Command(delete_acls=command), TIMEOUT_MS)
     if response.error_code:
-        return _answer(context, [_refused(ErrorCode.of(response.error_code), response.error_message)] * count)
-    return _answer(context, response.delete_acls.filters)
+        return _response(context, [_refused(ErrorCode.of(response.error_code), response.error_message)] * count)
+    return _response(context, response.delete_acls.filters)
 
 
 def _refused(error: ErrorCode, message: str = "") -> DeletedAcls:
     return DeletedAcls(error_code=error, error_message=message)
 
 
-def _answer(context: RequestContext, outcomes: Iterable[DeletedAcls]) -> Any:
+def _response(context: RequestContext, outcomes: Iterable[DeletedAcls]) -> Any:
     schema = context.schema
     results = []
     for outcome in outcomes:

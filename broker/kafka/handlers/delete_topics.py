@@ -35,19 +35,19 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Decides each topic separately. Responds once the deleted topics are gone from this broker's metadata."""
     named = _named(request, context.api_version)
     times_named = Counter(named)
-    answers: dict[_Named, Any] = {}
+    results: dict[_Named, Any] = {}
     deletable = []
     both_ways = _named_both_ways(context, times_named)
     for topic in times_named:
         error = _error(topic, times_named[topic])
         if error is not None:
-            answers[topic] = _answer(context, topic, ErrorCode.INVALID_REQUEST, error)
+            results[topic] = _response(context, topic, ErrorCode.INVALID_REQUEST, error)
         elif topic in both_ways:
             if topic.name is not None:  # the two entries get one answer
                 message = "The provided topic name maps to an ID that was already supplied."
-                answers[topic] = _answer(context, both_ways[topic], ErrorCode.INVALID_REQUEST, message)
+                results[topic] = _response(context, both_ways[topic], ErrorCode.INVALID_REQUEST, message)
         elif topic.name == "":
-            answers[topic] = _answer(context, topic, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "")
+            results[topic] = _response(context, topic, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "")
         else:
             deletable.append(topic)
     if deletable:
@@ -58,16 +58,16 @@ async def handle(request: Any, context: RequestContext) -> Any:
             milliseconds(request.timeout),
         )
         for topic in deletable if response.error_code else ():
-            answers[topic] = _answer(context, topic, ErrorCode.of(response.error_code), response.error_message)
+            results[topic] = _response(context, topic, ErrorCode.of(response.error_code), response.error_message)
         for topic, outcome in zip(deletable, response.delete_topics.topics, strict=False):
             found = TopicId(bytes=outcome.topic_id) if outcome.topic_id else None
             name = topic.name
             error_code = ErrorCode.of(outcome.error_code)
             if name is None and error_code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 name = outcome.name or (None if found is None else names.get(found))
-            answers[topic] = _answer(context, _Named(name, found), error_code, outcome.error_message)
+            results[topic] = _response(context, _Named(name, found), error_code, outcome.error_message)
     return context.schema.DeleteTopicsResponse(
-        throttle_time=NO_THROTTLE, responses=tuple(answers[topic] for topic in times_named if topic in answers)
+        throttle_time=NO_THROTTLE, responses=tuple(results[topic] for topic in times_named if topic in results)
     )
 
 
@@ -106,7 +106,7 @@ def _reference(topic: _Named) -> TopicReference:
     return TopicReference(name=topic.name or "")
 
 
-def _answer(context: RequestContext, topic: _Named, error: ErrorCode, message: str) -> Any:
+def _response(context: RequestContext, topic: _Named, error: ErrorCode, message: str) -> Any:
     return make(
         context.schema.DeletableTopicResult,
         name=topic.name,

@@ -21,13 +21,13 @@ from .shared.fields import error_message
 def handle(request: Any, context: RequestContext) -> Any:
     """Answers from this broker's metadata."""
     if not context.broker.authorizer.enabled:
-        return _answer(context, ErrorCode.SECURITY_DISABLED)
+        return _response(context, ErrorCode.SECURITY_DISABLED)
     if not context.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
-        return _answer(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return _response(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     try:
         wanted = AccessControlFilter.from_message(filter_message(request))
     except ValueError as error:
-        return _answer(context, ErrorCode.INVALID_REQUEST, str(error))
+        return _response(context, ErrorCode.INVALID_REQUEST, str(error))
     by_resource: dict[tuple[Any, ...], list[AccessControlEntry]] = {}
     for entry in context.broker.image().access_rules.matching(wanted):
         by_resource.setdefault((entry.resource_type, entry.name, entry.pattern_type), []).append(entry)
@@ -50,10 +50,10 @@ def handle(request: Any, context: RequestContext) -> Any:
         )
         for (resource_type, name, pattern_type), entries in by_resource.items()
     )
-    return _answer(context, ErrorCode.NONE, resources=resources)
+    return _response(context, ErrorCode.NONE, resources=resources)
 
 
-def _answer(context: RequestContext, error: ErrorCode, message: str = "", resources: tuple[Any, ...] = ()) -> Any:
+def _response(context: RequestContext, error: ErrorCode, message: str = "", resources: tuple[Any, ...] = ()) -> Any:
     return context.schema.DescribeAclsResponse(
         throttle_time=NO_THROTTLE, error_code=error, error_message=error_message(error, message), resources=resources
     )

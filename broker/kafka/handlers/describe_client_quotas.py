@@ -20,10 +20,10 @@ _TYPES: Final = (USER, CLIENT_ID, IP)
 def handle(request: Any, context: RequestContext) -> Any:
     """Answers from this broker's metadata."""
     if not context.allows(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER):
-        return _answer(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return _response(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     problem = _problem(request.components)
     if problem is not None:
-        return _answer(context, *problem)
+        return _response(context, *problem)
     schema = context.schema
     entries = tuple(
         schema.EntryData(
@@ -33,7 +33,7 @@ def handle(request: Any, context: RequestContext) -> Any:
         for entity, limits in context.broker.image().quotas.items()
         if _matches(entity, request.components, strict=request.strict)
     )
-    return _answer(context, ErrorCode.NONE, entries=entries)
+    return _response(context, ErrorCode.NONE, entries=entries)
 
 
 def _problem(components: Any) -> tuple[ErrorCode, str] | None:
@@ -65,7 +65,7 @@ def _matches(entity: QuotaEntity, components: Any, *, strict: bool) -> bool:
     )
 
 
-def _answer(context: RequestContext, error: ErrorCode, message: str = "", entries: tuple[Any, ...] = ()) -> Any:
+def _response(context: RequestContext, error: ErrorCode, message: str = "", entries: tuple[Any, ...] = ()) -> Any:
     return context.schema.DescribeClientQuotasResponse(
         throttle_time=NO_THROTTLE,
         error_code=error,

@@ -26,7 +26,7 @@ from ..context import RequestContext
 from ..messages import encoded, get, make
 
 FLEXIBLE: Final = 4
-ANSWER_BYTES_MAX: Final = 128 * 1024 * 1024
+RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
 """Enough for fifty thousand topics. Once a response is larger, its remaining resources get an error."""
 _TYPES: Final = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "password": 9}
 """Kafka's numbers for the types of settings."""
@@ -50,7 +50,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     for kind, name, keys in wanted:
         if refusal := rights.settings_error(kind, name):
             part = results.refused(kind, name, refusal, refusal.message)
-        elif size_bytes < ANSWER_BYTES_MAX:
+        elif size_bytes < RESPONSE_BYTES_MAX:
             part = results.describe(kind, name, keys)
         else:
             part = results.refused(kind, name, ErrorCode.INVALID_REQUEST, "too much for one answer: ask for fewer")
@@ -96,15 +96,15 @@ class _Results:
     def _result(
         self, kind: int, name: str, configs: Sequence[bytes], error: ErrorCode = ErrorCode.NONE, message: str = ""
     ) -> bytes:
-        answer = WireWriter(self._context.api_version >= FLEXIBLE)
-        answer.int16(error)
-        answer.nullable_string(message or None)
-        answer.int8(kind)
-        answer.string(name)
-        answer.count(len(configs))
-        answer.raw(b"".join(configs))
-        answer.tags(NO_TAGS)
-        return answer.getvalue()
+        result = WireWriter(self._context.api_version >= FLEXIBLE)
+        result.int16(error)
+        result.nullable_string(message or None)
+        result.int8(kind)
+        result.string(name)
+        result.count(len(configs))
+        result.raw(b"".join(configs))
+        result.tags(NO_TAGS)
+        return result.getvalue()
 
 
 def _likeness(image: MetadataImage, name: str) -> Hashable | None:

@@ -27,15 +27,15 @@ FLEXIBLE: Final = 2
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Describes the log folder with the requested logs, or with all of them."""
     version, log_manager = context.api_version, context.broker.log_manager
-    answer = WireWriter(version >= FLEXIBLE)
-    answer.int32(0)  # throttle time
+    result = WireWriter(version >= FLEXIBLE)
+    result.int32(0)  # throttle time
     allowed = context.allows(Operation.DESCRIBE, ResourceType.CLUSTER)
     if version >= 3:
-        answer.int16(ErrorCode.NONE if allowed else ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        result.int16(ErrorCode.NONE if allowed else ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     if not allowed:
-        answer.count(0)
-        answer.tags(NO_TAGS)
-        return answer.getvalue()
+        result.count(0)
+        result.tags(NO_TAGS)
+        return result.getvalue()
     wanted = None
     if request.topics is not None:
         wanted = {(topic.topic, partition) for topic in request.topics for partition in topic.partitions}
@@ -46,23 +46,23 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         if wanted is None or name in wanted:
             topics.setdefault(name.topic, []).append(encoded(_log(context, log)))
             await time_slice.pause()
-    answer.count(1)
-    answer.int16(ErrorCode.NONE)
-    answer.string(log_manager.folder)
-    answer.count(len(topics))
+    result.count(1)
+    result.int16(ErrorCode.NONE)
+    result.string(log_manager.folder)
+    result.count(len(topics))
     for topic, logs in topics.items():
-        answer.string(topic)
-        answer.count(len(logs))
-        answer.raw(b"".join(logs))
-        answer.tags(NO_TAGS)
+        result.string(topic)
+        result.count(len(logs))
+        result.raw(b"".join(logs))
+        result.tags(NO_TAGS)
     if version >= 4:
         for size_bytes in log_manager.disk_space():
-            answer.int64(size_bytes)
+            result.int64(size_bytes)
     if version >= 5:
-        answer.int8(False)  # not cordoned
-    answer.tags(NO_TAGS)
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+        result.int8(False)  # not cordoned
+    result.tags(NO_TAGS)
+    result.tags(NO_TAGS)
+    return result.getvalue()
 
 
 def _log(context: RequestContext, log: PartitionLog) -> Any:

@@ -27,21 +27,21 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     wanted: dict[str, dict[int, None]] = {}
     for topic in request.topics:
         wanted.setdefault(topic.name, {}).update(dict.fromkeys(topic.partition_indexes))
-    answer, time_slice = WireWriter(flexible=True), TimeSlice()
-    answer.int32(0)  # throttle time
-    answer.count(len(wanted))
+    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result.int32(0)  # throttle time
+    result.count(len(wanted))
     for name, partitions in wanted.items():
-        answer.string(name)
-        answer.count(len(partitions))
+        result.string(name)
+        result.count(len(partitions))
         for partition in partitions:
-            await _write_partition(answer, context, TopicPartition(name, partition), time_slice)
-        answer.tags(NO_TAGS)
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+            await _write_partition(result, context, TopicPartition(name, partition), time_slice)
+        result.tags(NO_TAGS)
+    result.tags(NO_TAGS)
+    return result.getvalue()
 
 
 async def _write_partition(
-    answer: WireWriter, context: RequestContext, topic_partition: TopicPartition, time_slice: TimeSlice
+    result: WireWriter, context: RequestContext, topic_partition: TopicPartition, time_slice: TimeSlice
 ) -> None:
     error, message = ErrorCode.NONE, topic_name_error(topic_partition.topic)
     producers: list[tuple[int, ProducerEntry]] = []
@@ -53,13 +53,13 @@ async def _write_partition(
             error = found
         else:
             producers = found
-    answer.int32(topic_partition.partition)
-    answer.int16(error)
-    answer.nullable_string(message)
-    answer.count(len(producers))
+    result.int32(topic_partition.partition)
+    result.int16(error)
+    result.nullable_string(message)
+    result.count(len(producers))
     await time_slice.pause()
     for producer_id, entry in producers:
-        answer.pack(
+        result.pack(
             _PRODUCER,
             producer_id,
             entry.epoch,
@@ -70,4 +70,4 @@ async def _write_partition(
             0,
         )
         await time_slice.pause()
-    answer.tags(NO_TAGS)
+    result.tags(NO_TAGS)

@@ -29,7 +29,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Responds with the view of the active controller, or of any controller that answers."""
     asked = [(topic.topic_name, tuple(part.partition_index for part in topic.partitions)) for topic in request.topics]
     if asked != [(CLUSTER_METADATA_TOPIC, (0,))]:
-        return _answer(
+        return _response(
             context, [(name, partitions, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) for name, partitions in asked]
         )
     if not context.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
@@ -39,7 +39,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         return _refused(context, ErrorCode.REQUEST_TIMED_OUT, "no controller answers")
     leads = quorum.active_controller_id != NONE_ID
     error = ErrorCode.NONE if leads else ErrorCode.NOT_LEADER_OR_FOLLOWER
-    return _answer(context, [(CLUSTER_METADATA_TOPIC, (0,), error)], quorum if leads else None)
+    return _response(context, [(CLUSTER_METADATA_TOPIC, (0,), error)], quorum if leads else None)
 
 
 def _refused(context: RequestContext, error: ErrorCode, message: str = "") -> Any:
@@ -52,7 +52,7 @@ def _refused(context: RequestContext, error: ErrorCode, message: str = "") -> An
     )
 
 
-def _answer(
+def _response(
     context: RequestContext,
     topics: list[tuple[str, tuple[int, ...], ErrorCode]],
     quorum: DescribeQuorumResponse | None = None,

@@ -39,14 +39,14 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     if cursor is not None and (cursor.partition_index < 0 or (not all_topics and cursor.topic_name not in names)):
         for name in sorted(names)[:PARTITIONS_MAX]:
             page.add_without_partitions(name, ErrorCode.INVALID_REQUEST)
-        return page.answer()
+        return page.response()
     first, begin = ("", 0) if cursor is None else (cursor.topic_name, cursor.partition_index)
     for name in sorted(name for name in names if name >= first):
         if name not in visible:
             page.add_without_partitions(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         elif not await page.add(name, begin if name == first else 0):
             break
-    return page.answer()
+    return page.response()
 
 
 class _Page:
@@ -90,32 +90,32 @@ class _Page:
         self._add(error, name, None, ())
 
     def _add(self, error: ErrorCode, name: str, topic_id: TopicId | None, partitions: Sequence[bytes]) -> None:
-        answer = WireWriter(flexible=True)
-        answer.int16(error)
-        answer.nullable_string(name)
-        answer.uuid(topic_id)
-        answer.int8(is_internal_topic(name))
-        answer.count(len(partitions))
-        answer.raw(b"".join(partitions))
+        result = WireWriter(flexible=True)
+        result.int16(error)
+        result.nullable_string(name)
+        result.uuid(topic_id)
+        result.int8(is_internal_topic(name))
+        result.count(len(partitions))
+        result.raw(b"".join(partitions))
         # Always included, as in Apache Kafka.
-        answer.int32(operations_of(self._rights, ResourceType.TOPIC, name))
-        answer.tags(NO_TAGS)
-        self._topics.append(answer.getvalue())
+        result.int32(operations_of(self._rights, ResourceType.TOPIC, name))
+        result.tags(NO_TAGS)
+        self._topics.append(result.getvalue())
 
-    def answer(self) -> bytes:
+    def response(self) -> bytes:
         """The encoded response."""
-        answer = WireWriter(flexible=True)
-        answer.int32(0)  # throttle time
-        answer.count(len(self._topics))
-        answer.raw(b"".join(self._topics))
+        result = WireWriter(flexible=True)
+        result.int32(0)  # throttle time
+        result.count(len(self._topics))
+        result.raw(b"".join(self._topics))
         if self._next is None:
-            answer.int8(-1)
+            result.int8(-1)
         else:
             name, partition = self._next
-            answer.int8(1)  # a cursor follows
-            answer.raw(encoded(self._schema.Cursor(topic_name=name, partition_index=partition)))
-        answer.tags(NO_TAGS)
-        return answer.getvalue()
+            result.int8(1)  # a cursor follows
+            result.raw(encoded(self._schema.Cursor(topic_name=name, partition_index=partition)))
+        result.tags(NO_TAGS)
+        return result.getvalue()
 
     def _partition(self, partition: PartitionImage) -> Any:
         last_known_leader = partition.last_known_leader

@@ -17,28 +17,28 @@ _NUMBERS: Final = struct.Struct(">iqqh")  # time-out, start, producer id, produc
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Answers each id separately, in the order of the request. An id that is named twice is described once."""
     described = await context.transactions.describe(tuple(dict.fromkeys(request.transactional_ids)))
-    answer, time_slice = WireWriter(flexible=True), TimeSlice()
-    answer.int32(0)  # throttle time
-    answer.count(len(described))
+    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result.int32(0)  # throttle time
+    result.count(len(described))
     for transaction in described:
-        _write(answer, transaction)
+        _write(result, transaction)
         await time_slice.pause()
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+    result.tags(NO_TAGS)
+    return result.getvalue()
 
 
-def _write(answer: WireWriter, transaction: TransactionDescription) -> None:
+def _write(result: WireWriter, transaction: TransactionDescription) -> None:
     topics: dict[str, list[int]] = {}
     for topic, partition, _ in transaction.partitions:
         topics.setdefault(topic, []).append(partition)
-    answer.int16(transaction.error)
-    answer.string(transaction.transactional_id)
-    answer.string(transaction.state)
+    result.int16(transaction.error)
+    result.string(transaction.transactional_id)
+    result.string(transaction.state)
     producer = transaction.producer_id, transaction.producer_epoch
-    answer.pack(_NUMBERS, transaction.timeout_ms, number(transaction.started_ms), *producer)
-    answer.count(len(topics))
+    result.pack(_NUMBERS, transaction.timeout_ms, number(transaction.started_ms), *producer)
+    result.count(len(topics))
     for topic, partitions in topics.items():
-        answer.string(topic)
-        answer.int32_array(partitions)
-        answer.tags(NO_TAGS)
-    answer.tags(NO_TAGS)
+        result.string(topic)
+        result.int32_array(partitions)
+        result.tags(NO_TAGS)
+    result.tags(NO_TAGS)

@@ -24,7 +24,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     asked = request.topic_partitions
     named = [(topic.topic, partition) for topic in asked or () for partition in topic.partitions]
     if asked is not None and not named:
-        return _answer(context, ErrorCode.NONE, [])
+        return _response(context, ErrorCode.NONE, [])
     command = ElectLeadersCommand(
         election_type=get(request, "election_type", 0),
         partitions=[TopicPartitionReference(topic=topic, partition=partition) for topic, partition in named],
@@ -33,8 +33,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
     response = await context.commands.submit(Command(elect_leaders=command), milliseconds(request.timeout))
     if response.error_code:
         error = ErrorCode.of(response.error_code)
-        return _answer(context, error, [(*each, error, response.error_message) for each in dict.fromkeys(named)])
-    return _answer(
+        return _response(context, error, [(*each, error, response.error_message) for each in dict.fromkeys(named)])
+    return _response(
         context,
         ErrorCode.NONE,
         [
@@ -44,7 +44,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-def _answer(context: RequestContext, error: ErrorCode, outcomes: list[tuple[str, int, ErrorCode, str]]) -> Any:
+def _response(context: RequestContext, error: ErrorCode, outcomes: list[tuple[str, int, ErrorCode, str]]) -> Any:
     topics: dict[str, list[Any]] = {}
     for topic, partition, partition_error, message in outcomes:
         topics.setdefault(topic, []).append(

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import ProducerEpoch, ProducerId
-from ...transactions.requests import EndTransactionRequest, ProducerAnswer
+from ...transactions.requests import EndTransactionRequest, ProducerResult
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, make
@@ -32,7 +32,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     version = context.api_version
     if request.committed:
         context.begun.transactional_id = None
-    answer = await context.transactions.end(
+    result = await context.transactions.end(
         EndTransactionRequest(
             transactional_id=request.transactional_id,
             producer_id=ProducerId(request.producer_id),
@@ -42,24 +42,24 @@ async def handle(request: Any, context: RequestContext) -> Any:
             connection=context.connection,
         )
     )
-    is_asked_back = not request.committed and _must_ask_for_its_epoch(request, answer, context)
+    is_asked_back = not request.committed and _must_ask_for_its_epoch(request, result, context)
     return make(
         context.schema.EndTxnResponse,
         throttle_time=NO_THROTTLE,
-        error_code=ErrorCode.INVALID_PRODUCER_ID_MAPPING if is_asked_back else _told(answer.error, context),
-        producer_id=answer.producer_id,
-        producer_epoch=answer.producer_epoch,
+        error_code=ErrorCode.INVALID_PRODUCER_ID_MAPPING if is_asked_back else _told(result.error, context),
+        producer_id=result.producer_id,
+        producer_epoch=result.producer_epoch,
     )
 
 
-def _must_ask_for_its_epoch(abort: Any, answer: ProducerAnswer, context: RequestContext) -> bool:
+def _must_ask_for_its_epoch(abort: Any, result: ProducerResult, context: RequestContext) -> bool:
     """True if librdkafka could not go on after the usual response to this abort: see `client_library.py`."""
     if context.api_version >= _EPOCH_BUMP_VERSION or context.library is not ClientLibrary.LIBRDKAFKA:
         return False
-    if answer.error is ErrorCode.INVALID_TXN_STATE:
+    if result.error is ErrorCode.INVALID_TXN_STATE:
         return bool(context.begun.transactional_id == abort.transactional_id)
     # The response has no epoch, so the client would go on with the one from before the time-out.
-    return not answer.error and (answer.producer_id, answer.producer_epoch) != (abort.producer_id, abort.producer_epoch)
+    return not result.error and (result.producer_id, result.producer_epoch) != (abort.producer_id, abort.producer_epoch)
 
 
 def _told(error: ErrorCode, context: RequestContext) -> ErrorCode:

@@ -46,17 +46,17 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     broker = context.broker
     request = read_request(frame, position, version)
     if request.replica_id >= 0:
-        return write_answer(
+        return write_response(
             context, request, ErrorCode.NONE, NO_SESSION, [(each, _REFUSED) for each in request.partitions]
         )
     session = broker.fetch_sessions.context(request, version, broker.clock.monotonic_ms(), context.client.principal)
     if session.error:
-        return write_answer(context, request, *session.answer(()))
+        return write_response(context, request, *session.response(()))
     rules = broker.authorizer.rules
     fetch, refused = _fetch_of(session.partitions, request, context)
     reader = broker.replica_manager.reader
     outcomes = reader.read(fetch)
-    news = None if refused else reader.wait_for_news(fetch, outcomes)
+    news = None if refused else reader.wait_for_records(fetch, outcomes)
 
     def written(outcomes: Sequence[FetchOutcome], refused: Mapping[int, FetchOutcome]) -> Parts:
         # Only the connection that has used up the quota is paused. Its client may have others.
@@ -66,20 +66,20 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
             and not broker.quotas.take_fetch_turn(context.client.user, context.client_id, context.connection_id)
         ):
             outcomes = [outcome.without_records() for outcome in outcomes]
-        return write_answer(context, request, *session.answer(_answered(session, outcomes, refused)))
+        return write_response(context, request, *session.response(_answered(session, outcomes, refused)))
 
     if news is None:
         return written(outcomes, refused)
 
-    def answer(_: object) -> Parts:
+    def result(_: object) -> Parts:
         now, refused = fetch, _NOTHING_REFUSED
         if broker.authorizer.rules is not rules:  # the client may have lost a right while it waited
             now, refused = _fetch_of(session.partitions, request, context)
         # Many fetches may have waited for the same records, and each response leaves less memory for the next one.
-        now = replace(now, max_bytes=min(now.max_bytes, broker.unsent_answers.bytes_for_one))
+        now = replace(now, max_bytes=min(now.max_bytes, broker.unsent_responses.bytes_for_one))
         return written(reader.read(now), refused)
 
-    return Deferred(news, answer)
+    return Deferred(news, result)
 
 
 def _fetch_of(
@@ -114,7 +114,7 @@ def _fetch_of(
             )
         )
     config = broker.config
-    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, broker.unsent_answers.bytes_for_one))
+    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, broker.unsent_responses.bytes_for_one))
     first = 0
     if broker.quotas.are_set:
         first = broker.quotas.first_partition(context.client.user, context.client_id, len(partitions))
@@ -155,40 +155,40 @@ def _answered(
 # --- the response ----------------------------------------------------------------------------------------------
 
 
-def write_answer(
+def write_response(
     context: RequestContext, request: FetchRequest, error: ErrorCode, session_id: int, answered: Sequence[Answered]
 ) -> Parts:
     """Encodes the response. Consecutive partitions of the same topic share one entry."""
     version = context.api_version
     image = context.broker.image()
-    answer = WireWriter(version >= FLEXIBLE)
+    result = WireWriter(version >= FLEXIBLE)
     hints = LeaderHints(image, context.listener) if version >= 16 else None
-    answer.int32(0)  # throttle time
+    result.int32(0)  # throttle time
     if version >= SESSIONS:
-        answer.int16(error)
-        answer.int32(session_id)
+        result.int16(error)
+        result.int32(session_id)
     no_transactions = () if request.read_committed else None
     topics = _by_topic(answered)
-    answer.count(len(topics))
+    result.count(len(topics))
     for partitions in topics:
         first = partitions[0][0]
         name: str | None = first.topic
         if version >= TOPIC_IDS:
-            answer.uuid(first.topic_id)
+            result.uuid(first.topic_id)
             name = None if first.topic_id is None else image.topic_names.get(first.topic_id)
         else:
-            answer.string(first.topic)
-        answer.count(len(partitions))
+            result.string(first.topic)
+        result.count(len(partitions))
         for partition, outcome in partitions:
             hint = b""
             if hints is not None and name is not None and outcome.error in _HINTED:
                 hint = hints.current_leader_tag(1, name, partition.partition)
             _write_partition(
-                answer, version, partition.partition, outcome, outcome.aborted_transactions or no_transactions, hint
+                result, version, partition.partition, outcome, outcome.aborted_transactions or no_transactions, hint
             )
-        answer.tags(NO_TAGS)
-    answer.tags(NO_TAGS if hints is None else hints.node_endpoints_tag(0))
-    return answer.parts()
+        result.tags(NO_TAGS)
+    result.tags(NO_TAGS if hints is None else hints.node_endpoints_tag(0))
+    return result.parts()
 
 
 def _by_topic(answered: Sequence[Answered]) -> list[list[Answered]]:
@@ -204,7 +204,7 @@ def _by_topic(answered: Sequence[Answered]) -> list[list[Answered]]:
 
 
 def _write_partition(
-    answer: WireWriter,
+    result: WireWriter,
     version: int,
     number: int,
     outcome: FetchOutcome,
@@ -214,35 +214,35 @@ def _write_partition(
     error = outcome.error
     if error is ErrorCode.KAFKA_STORAGE_ERROR and version <= 5:
         error = ErrorCode.NOT_LEADER_OR_FOLLOWER  # older clients do not know the new error; this one makes them retry
-    answer.int32(number)
-    answer.int16(error)
-    answer.int64(_NONE if outcome.high_watermark is None else outcome.high_watermark)
-    answer.int64(_NONE if outcome.last_stable_offset is None else outcome.last_stable_offset)
+    result.int32(number)
+    result.int16(error)
+    result.int64(_NONE if outcome.high_watermark is None else outcome.high_watermark)
+    result.int64(_NONE if outcome.last_stable_offset is None else outcome.last_stable_offset)
     if version >= 5:
-        answer.int64(_NONE if outcome.log_start_offset is None else outcome.log_start_offset)
+        result.int64(_NONE if outcome.log_start_offset is None else outcome.log_start_offset)
     if aborted_transactions:
-        answer.count(len(aborted_transactions))
+        result.count(len(aborted_transactions))
         for producer_id, first_offset in aborted_transactions:
-            answer.int64(producer_id)
-            answer.int64(first_offset)
-            answer.tags(NO_TAGS)
+            result.int64(producer_id)
+            result.int64(first_offset)
+            result.tags(NO_TAGS)
     else:
-        answer.count(_NONE if aborted_transactions is None else 0)
+        result.count(_NONE if aborted_transactions is None else 0)
     if version >= ANY_REPLICA:
-        answer.int32(_NONE if outcome.preferred_read_replica is None else outcome.preferred_read_replica)
-    answer.records(outcome.records)
+        result.int32(_NONE if outcome.preferred_read_replica is None else outcome.preferred_read_replica)
+    result.records(outcome.records)
     if version >= FLEXIBLE:
         tags = []
         if outcome.diverging_epoch is not None:
             tags.append(tagged(0, _diverging_epoch(*outcome.diverging_epoch)))
         if hint:
             tags.append(hint)
-        answer.tags(tags)
+        result.tags(tags)
 
 
 def _diverging_epoch(epoch: int, end_offset: int) -> bytes:
-    answer = WireWriter(True)
-    answer.int32(epoch)
-    answer.int64(end_offset)
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+    result = WireWriter(True)
+    result.int32(epoch)
+    result.int64(end_offset)
+    result.tags(NO_TAGS)
+    return result.getvalue()

@@ -18,7 +18,7 @@ from ....proto.identifiers import NONE_ID
 from ...groups.group_listing import ask_each
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
-from .shared.crashes import hear_of_crashes
+from .shared.crashes import wait_for_failure_detection
 from .shared.topic_view import endpoint_of
 
 KEYS_MAX: Final = 10_000
@@ -39,7 +39,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Answers each key separately. Creates __consumer_offsets or __transaction_state if it is missing."""
     schema = context.schema
     key_type = get(request, "key_type", _GROUP)
-    await hear_of_crashes(context)
+    await wait_for_failure_detection(context)
     if context.api_version < _BATCHED_VERSION:
         found = await _find(request.key, key_type, context)
         return make(

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from ....proto.errors import ErrorCode, KafkaError
 from ....proto.identifiers import NONE_ID, ProducerEpoch, ProducerId
-from ...transactions.requests import InitProducerIdRequest, ProducerAnswer
+from ...transactions.requests import InitProducerIdRequest, ProducerResult
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get
 from .shared.fields import milliseconds
@@ -28,11 +28,11 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Responds with an id and an epoch, or with an error."""
     producer_id, epoch = get(request, "producer_id", NONE_ID), get(request, "producer_epoch", NONE_ID)
     if (producer_id == NONE_ID) != (epoch == NONE_ID) or request.transactional_id == "":
-        answer = ProducerAnswer(ErrorCode.INVALID_REQUEST)
+        result = ProducerResult(ErrorCode.INVALID_REQUEST)
     elif request.transactional_id is None:
-        answer = await _without_transactions(context)
+        result = await _without_transactions(context)
     else:
-        answer = await context.transactions.init_producer_id(
+        result = await context.transactions.init_producer_id(
             InitProducerIdRequest(
                 transactional_id=request.transactional_id,
                 timeout_ms=milliseconds(request.transaction_timeout),
@@ -45,19 +45,19 @@ async def handle(request: Any, context: RequestContext) -> Any:
         )
     return context.schema.InitProducerIdResponse(
         throttle_time=NO_THROTTLE,
-        error_code=known_error(answer.error, context, _FENCED_VERSION),
-        producer_id=answer.producer_id,
-        producer_epoch=answer.producer_epoch,
+        error_code=known_error(result.error, context, _FENCED_VERSION),
+        producer_id=result.producer_id,
+        producer_epoch=result.producer_epoch,
     )
 
 
-async def _without_transactions(context: RequestContext) -> ProducerAnswer:
+async def _without_transactions(context: RequestContext) -> ProducerResult:
     """An id from this broker's block."""
     refusal = context.transactions.idempotence_error()
     if refusal:
-        return ProducerAnswer(refusal)
+        return ProducerResult(refusal)
     try:
-        return ProducerAnswer(ErrorCode.NONE, await context.broker.producer_ids.next_id(), ProducerEpoch(0))
+        return ProducerResult(ErrorCode.NONE, await context.broker.producer_ids.next_id(), ProducerEpoch(0))
     except KafkaError as error:
         # Kafka's clients retry after this error, and may give up after others.
-        return ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if error.retriable else error.error_code)
+        return ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if error.retriable else error.error_code)

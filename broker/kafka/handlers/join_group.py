@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...groups.group_request import JoinAnswer, JoinRequest
+from ...groups.group_request import JoinRequest, JoinResult
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 from .shared.fields import milliseconds
@@ -26,8 +26,8 @@ _SKIP_ASSIGNMENT_VERSION = 9
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds when the join phase of the rebalance is complete."""
-    answer = await context.groups.join(_request(request, context))
-    return _response(answer, context)
+    result = await context.groups.join(_request(request, context))
+    return _response(result, context)
 
 
 def _request(request: Any, context: RequestContext) -> JoinRequest:
@@ -49,19 +49,19 @@ def _request(request: Any, context: RequestContext) -> JoinRequest:
     )
 
 
-def _response(answer: JoinAnswer, context: RequestContext) -> Any:
+def _response(result: JoinResult, context: RequestContext) -> Any:
     schema = context.schema
     nothing = None if context.api_version >= _NULL_PROTOCOL_VERSION else ""
     return make(
         schema.JoinGroupResponse,
         throttle_time=NO_THROTTLE,
-        error_code=answer.error,
-        generation_id=answer.generation_id,
-        protocol_type=answer.protocol_type,
-        protocol_name=answer.protocol_name or nothing,
-        leader=answer.leader,
-        skip_assignment=answer.skip_assignment,
-        member_id=answer.member_id,
+        error_code=result.error,
+        generation_id=result.generation_id,
+        protocol_type=result.protocol_type,
+        protocol_name=result.protocol_name or nothing,
+        leader=result.leader,
+        skip_assignment=result.skip_assignment,
+        member_id=result.member_id,
         members=tuple(
             make(
                 schema.JoinGroupResponseMember,
@@ -69,6 +69,6 @@ def _response(answer: JoinAnswer, context: RequestContext) -> Any:
                 group_instance_id=member.group_instance_id,
                 metadata=member.metadata,
             )
-            for member in answer.members
+            for member in result.members
         ),
     )

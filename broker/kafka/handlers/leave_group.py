@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from ....proto.errors import ErrorCode
-from ...groups.group_request import LeaveAnswer, LeaveRequest, LeavingMember
+from ...groups.group_request import LeaveRequest, LeaveResult, LeavingMember
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 
@@ -30,20 +30,20 @@ async def handle(request: Any, context: RequestContext) -> Any:
     return _response(await context.groups.leave(LeaveRequest(request.group_id, members)), context)
 
 
-def _response(answer: LeaveAnswer, context: RequestContext) -> Any:
+def _response(result: LeaveResult, context: RequestContext) -> Any:
     schema = context.schema
     if context.api_version < _MANY_MEMBERS_VERSION:
-        errors = [answer.error, *(error for _, error in answer.members)]
+        errors = [result.error, *(error for _, error in result.members)]
         first = next((error for error in errors if error is not ErrorCode.NONE), ErrorCode.NONE)
         return make(schema.LeaveGroupResponse, throttle_time=NO_THROTTLE, error_code=first)
     return make(
         schema.LeaveGroupResponse,
         throttle_time=NO_THROTTLE,
-        error_code=answer.error,
+        error_code=result.error,
         members=tuple(
             schema.MemberResponse(
                 member_id=member.member_id, group_instance_id=member.group_instance_id, error_code=error
             )
-            for member, error in answer.members
+            for member, error in result.members
         ),
     )

@@ -59,13 +59,13 @@ async def handle(request: Any, context: RequestContext) -> Any:
         partitions = []
         for partition in topic.partitions:
             times = times_named[topic.name, partition.partition_index]
-            partitions.append(await _answer(context, request, topic.name, partition, times))
+            partitions.append(await _response(context, request, topic.name, partition, times))
             await time_slice.pause()
         topics.append(schema.ListOffsetsTopicResponse(name=topic.name, partitions=tuple(partitions)))
     return make(schema.ListOffsetsResponse, throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-async def _answer(context: RequestContext, request: Any, topic: str, partition: Any, times_named: int) -> Any:
+async def _response(context: RequestContext, request: Any, topic: str, partition: Any, times_named: int) -> Any:
     timestamp = partition.timestamp
     if times_named > 1:
         outcome = ListOffsetOutcome(ErrorCode.INVALID_REQUEST)

@@ -20,19 +20,19 @@ from ..messages import get
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Lists the ids that pass all filters. An empty filter accepts all of them."""
     listed = await _list(request, context)
-    answer, time_slice = WireWriter(flexible=True), TimeSlice()
-    answer.int32(0)  # throttle time
-    answer.int16(listed.error)
-    answer.array(listed.unknown_states, answer.string)
-    answer.count(len(listed.transactions))
+    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result.int32(0)  # throttle time
+    result.int16(listed.error)
+    result.array(listed.unknown_states, result.string)
+    result.count(len(listed.transactions))
     for transaction in listed.transactions:
-        answer.string(transaction.transactional_id)
-        answer.int64(transaction.producer_id)
-        answer.string(transaction.state)
-        answer.tags(NO_TAGS)
+        result.string(transaction.transactional_id)
+        result.int64(transaction.producer_id)
+        result.string(transaction.state)
+        result.tags(NO_TAGS)
         await time_slice.pause()
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+    result.tags(NO_TAGS)
+    return result.getvalue()
 
 
 async def _list(request: Any, context: RequestContext) -> TransactionList:

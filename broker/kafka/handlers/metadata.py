@@ -32,7 +32,7 @@ from ....proto.identifiers import BrokerId, TopicId
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 from .shared.authorized_operations import ALL, NOT_ASKED, operations_of
-from .shared.crashes import hear_of_crashes
+from .shared.crashes import wait_for_failure_detection
 from .shared.fields import topic_id
 from .shared.metadata_encoding import EncodedTopics
 from .shared.topic_view import alive_brokers, broker_fields, controller_id, endpoint_of
@@ -43,13 +43,13 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     admin = context.broker.admin
     asked = request.topics
     if asked:
-        await hear_of_crashes(context)
+        await wait_for_failure_detection(context)
         while (leader := _lost_leader(asked, context)) is not None:
             await context.broker.lost_leaders.news_of(leader)
     if asked is None or (not asked and context.api_version == 0):
         image = admin.image()
         visible = _visible(context, image.topics, audited=False)
-        return await _answer(request, context, image, sorted(visible), ())
+        return await _response(request, context, image, sorted(visible), ())
     if context.api_version < 12 and any(topic.name is None or get(topic, "topic_id", None) for topic in asked):
         return _refused(request, context)
     ids = dict.fromkeys(found for topic in asked if (found := topic_id(get(topic, "topic_id", None))) is not None)
@@ -57,7 +57,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         image = admin.image()
         known = {wanted: name for wanted in ids if (name := image.topic_names.get(wanted)) is not None}
         visible = _visible(context, known.values())
-        return await _answer(
+        return await _response(
             request,
             context,
             image,
@@ -74,7 +74,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         refused = await context.commands.create_missing(names)
         hidden += refused
         names = [name for name in names if name not in refused]
-    return await _answer(request, context, image, names, (), hidden)
+    return await _response(request, context, image, names, (), hidden)
 
 
 def _lost_leader(asked: Sequence[Any], context: RequestContext) -> BrokerId | None:
@@ -100,7 +100,7 @@ def _visible(context: RequestContext, names: Collection[str], *, audited: bool =
     return names if rights.is_free else rights.topics(Operation.DESCRIBE, names, audited=audited)
 
 
-async def _answer(
+async def _response(
     request: Any,
     context: RequestContext,
     image: MetadataImage,

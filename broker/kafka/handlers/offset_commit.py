@@ -34,7 +34,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     unknown = ErrorCode.UNKNOWN_TOPIC_ID
     if None in names:  # the group comes first, as for all other topics
         unknown = context.rights.group_error(Operation.READ, request.group_id) or unknown
-    answer = await context.groups.commit_offsets(
+    result = await context.groups.commit_offsets(
         OffsetCommitRequest(
             group_id=request.group_id,
             generation_or_member_epoch=request.generation_id_or_member_epoch,
@@ -44,7 +44,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             understands_member_epochs=context.api_version >= _MEMBER_EPOCH_VERSION,
         )
     )
-    errors = iter(answer.errors)
+    errors = iter(result.errors)
     schema = context.schema
     return make(
         schema.OffsetCommitResponse,

@@ -12,14 +12,14 @@ from ..messages import NO_THROTTLE, make
 async def handle(request: Any, context: RequestContext) -> Any:
     """Returns an error code for each partition, or one for the whole group and no partitions."""
     partitions = [(topic.name, each.partition_index) for topic in request.topics for each in topic.partitions]
-    answer = await context.groups.delete_offsets(request.group_id, partitions)
+    result = await context.groups.delete_offsets(request.group_id, partitions)
     schema = context.schema
-    errors = iter(answer.errors)
-    topics = request.topics if answer.error is ErrorCode.NONE else ()
+    errors = iter(result.errors)
+    topics = request.topics if result.error is ErrorCode.NONE else ()
     return make(
         schema.OffsetDeleteResponse,
         throttle_time=NO_THROTTLE,
-        error_code=answer.error,
+        error_code=result.error,
         topics=tuple(
             schema.OffsetDeleteResponseTopic(
                 name=topic.name,

@@ -31,7 +31,7 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...groups.group_listing import ask_each
-from ...groups.group_request import CommittedOffset, OffsetFetchAnswer, OffsetFetchRequest
+from ...groups.group_request import CommittedOffset, OffsetFetchRequest, OffsetFetchResult
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import encoded, get, make
@@ -46,13 +46,13 @@ _BATCHED_VERSION: Final = 8
 _TOPIC_ID_VERSION: Final = 10
 
 _MOVED: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-_INVALID: Final = OffsetFetchAnswer(ErrorCode.INVALID_REQUEST)
+_INVALID: Final = OffsetFetchResult(ErrorCode.INVALID_REQUEST)
 
 
 class _Fetched(NamedTuple):
     """The answer for a group, and the names of its topics at the time of the request."""
 
-    answer: OffsetFetchAnswer
+    response: OffsetFetchResult
     names: Sequence[str | None] = ()
 
 
@@ -71,11 +71,11 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         return written.getvalue()
     groups = _by_id(request.groups)
     if len(groups) > GROUPS_MAX:
-        answers = [_Fetched(_INVALID)] * len(groups)
+        results = [_Fetched(_INVALID)] * len(groups)
     else:
-        answers = await ask_each(groups, lambda group_id: _fetch(groups[group_id], require_stable, context))
+        results = await ask_each(groups, lambda group_id: _fetch(groups[group_id], require_stable, context))
     written.count(len(groups))
-    for (group_id, group), fetched in zip(groups.items(), answers, strict=True):
+    for (group_id, group), fetched in zip(groups.items(), results, strict=True):
         written.string(group_id)
         await _write(written, group, fetched, context, time_slice)
     written.tags(NO_TAGS)
@@ -104,7 +104,7 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
             if name is not None
             for index in topic.partition_indexes
         )
-    answer = await context.groups.fetch_offsets(
+    result = await context.groups.fetch_offsets(
         OffsetFetchRequest(
             group_id=asked.group_id,
             partitions=partitions,
@@ -113,9 +113,9 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
             member_epoch=get(asked, "member_epoch", NONE_ID),
         )
     )
-    if answer.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA:
-        raise ReconnectError(f"librdkafka is to ask another coordinator for offsets: {answer.error.name}")
-    return _Fetched(answer, names)
+    if result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA:
+        raise ReconnectError(f"librdkafka is to ask another coordinator for offsets: {result.error.name}")
+    return _Fetched(result, names)
 
 
 def _names(asked: Any, context: RequestContext) -> list[str | None]:
@@ -129,7 +129,7 @@ def _names(asked: Any, context: RequestContext) -> list[str | None]:
 
 def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
     """Clients of version 1 look for errors only at each partition."""
-    error = fetched.answer.error
+    error = fetched.response.error
     if error is ErrorCode.NONE:
         return fetched
     offsets = tuple(
@@ -137,7 +137,7 @@ def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
         for topic in request.topics
         for index in topic.partition_indexes
     )
-    return fetched._replace(answer=OffsetFetchAnswer(ErrorCode.NONE, offsets))
+    return fetched._replace(response=OffsetFetchResult(ErrorCode.NONE, offsets))
 
 
 # --- the response -----------------------------------------------------------------------------------------------
@@ -154,19 +154,19 @@ async def _write(
     written.count(len(topics))
     written.raw(b"".join(topics))
     if context.api_version >= _GROUP_ERROR_VERSION:
-        written.int16(fetched.answer.error)
+        written.int16(fetched.response.error)
     written.tags(NO_TAGS)
 
 
 def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[Any]:
     """The topics in the order of the request; none if the whole group has an error."""
-    answer, names = fetched
-    if answer.error is not ErrorCode.NONE:
+    result, names = fetched
+    if result.error is not ErrorCode.NONE:
         return iter(())
     kind = _kind(context, "Topic")
     if asked.topics is None:
-        return _all(kind, answer.offsets, context)
-    answers = iter(answer.offsets)
+        return _all(kind, result.offsets, context)
+    results = iter(result.offsets)
     return (
         make(
             kind,
@@ -176,7 +176,7 @@ def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[
                 _partition(
                     CommittedOffset("", index, None, error=ErrorCode.UNKNOWN_TOPIC_ID)
                     if name is None
-                    else _of_topic(next(answers), get(topic, "topic_id", None)),
+                    else _of_topic(next(results), get(topic, "topic_id", None)),
                     context,
                 )
                 for index in topic.partition_indexes

@@ -181,19 +181,19 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     if topic_id is not None:
         name = context.broker.image().topic_names.get(topic_id, "")
     is_plain = transactional_id is None and name and name not in INTERNAL_TOPICS
-    if not is_plain or _complaint_about(frame, start, end, version, None) is not None:
+    if not is_plain or _validate_batch(frame, start, end, version, None) is not None:
         return _handle_any(frame, _request_of(one), context)
     forbidden = context.partitions.produce_error(name, None)
     if forbidden is not None:
-        return _answer_one(context, one, name, [forbidden])
+        return _respond_to_one(context, one, name, [forbidden])
     batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
     if not 0 <= timeout_ms <= TIMEOUT_MS_MAX:
         timeout_ms = _within_limits(timeout_ms)
     appender = context.broker.replica_manager.appender
     outcomes = appender.append(batches, acks, timeout_ms)
     if isinstance(outcomes, list):
-        return _answer_one(context, one, name, outcomes)
-    return Deferred(outcomes, partial(_answer_one, context, one, name), appender.holds(batches))
+        return _respond_to_one(context, one, name, outcomes)
+    return Deferred(outcomes, partial(_respond_to_one, context, one, name), appender.holds(batches))
 
 
 def _within_limits(timeout_ms: int) -> int:
@@ -226,7 +226,7 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
         elif name in INTERNAL_TOPICS and not _may_write_internal(context):
             refusal = _refused(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {name}")
         for index, start, end in topic.partitions:
-            outcome = refusal or _complaint_about(frame, start, end, version, transaction)
+            outcome = refusal or _validate_batch(frame, start, end, version, transaction)
             if outcome is None and name in INTERNAL_TOPICS:
                 outcome = _complaint_about_internal(frame, start)
             refused.append(outcome)
@@ -237,10 +237,12 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
     outcomes = appender.append(accepted, request.acks, timeout_ms, transaction)
     if isinstance(outcomes, list):
         if transaction is None or not must_be_explained(outcomes, context):
-            return _answer(context, request, names, refused, outcomes)
+            return _response(context, request, names, refused, outcomes)
         told = asyncio.ensure_future(explained(outcomes, accepted, transaction, context))
-        return Deferred(told, partial(_answer, context, request, names, refused), holds_frame=True)
-    return Deferred(outcomes, partial(_answer, context, request, names, refused), appender.holds(accepted, transaction))
+        return Deferred(told, partial(_response, context, request, names, refused), holds_frame=True)
+    return Deferred(
+        outcomes, partial(_response, context, request, names, refused), appender.holds(accepted, transaction)
+    )
 
 
 def _may_write_internal(context: RequestContext) -> bool:
@@ -276,7 +278,7 @@ def _complaint_about_internal(frame: bytearray, start: int) -> ProduceOutcome | 
     return None
 
 
-def _complaint_about(
+def _validate_batch(
     frame: bytearray, start: int, end: int, version: int, transaction: ProducerTransaction | None
 ) -> ProduceOutcome | None:
     """Checks what does not depend on the partition. Returns the refusal, or None if the batch is well formed."""
@@ -315,14 +317,16 @@ def _old_format(magic: int) -> ProduceOutcome:
 # --- the response ----------------------------------------------------------------------------------------------
 
 
-def _answer_one(context: RequestContext, one: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]) -> Parts | None:
+def _respond_to_one(
+    context: RequestContext, one: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]
+) -> Parts | None:
     _, acks, _, _, topic_id, number, _, _ = one
     if acks and not outcomes[0].error:
-        return (_answer_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
-    return _answer(context, _request_of(one), (name,), (None,), outcomes)
+        return (_response_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
+    return _response(context, _request_of(one), (name,), (None,), outcomes)
 
 
-def _answer(
+def _response(
     context: RequestContext,
     request: Request,
     names: Sequence[str],
@@ -336,7 +340,7 @@ def _answer(
     if request.acks == 0:
         _raise_first_error(request, names, outcomes)
         return None
-    return write_answer(context, request, names, outcomes)
+    return write_response(context, request, names, outcomes)
 
 
 def _raise_first_error(request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]) -> None:
@@ -348,42 +352,44 @@ def _raise_first_error(request: Request, names: Sequence[str], outcomes: Sequenc
                 raise WireError(f"produce with acks=0 to {name}-{partition.number} failed: {error.name}")
 
 
-def write_answer(
+def write_response(
     context: RequestContext, request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]
 ) -> Parts:
     version = context.api_version
     flexible = version >= FLEXIBLE
     if flexible and len(outcomes) == 1 and len(names) == 1 and not outcomes[0].error:
         topic = request.topics[0]
-        return (_answer_of_one_batch(topic.name, topic.topic_id, topic.partitions[0].number, version, outcomes[0]),)
-    answer = WireWriter(flexible)
+        return (_response_of_one_batch(topic.name, topic.topic_id, topic.partitions[0].number, version, outcomes[0]),)
+    result = WireWriter(flexible)
     hints: LeaderHints | None = None
     rest = iter(outcomes)
-    answer.count(len(request.topics))
+    result.count(len(request.topics))
     for topic, name in zip(request.topics, names, strict=True):
         if version >= TOPIC_IDS:
-            answer.uuid(topic.topic_id)
+            result.uuid(topic.topic_id)
         else:
-            answer.string(name)
-        answer.count(len(topic.partitions))
+            result.string(name)
+        result.count(len(topic.partitions))
         for partition in topic.partitions:
             outcome = next(rest)
-            _write_partition(answer, version, partition.number, outcome)
+            _write_partition(result, version, partition.number, outcome)
             if not flexible:
                 continue
             hint = b""
             if version >= 10 and outcome.error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 hints = hints or LeaderHints(context.broker.image(), context.listener)
                 hint = hints.current_leader_tag(0, name, partition.number)
-            answer.tags((hint,) if hint else NO_TAGS)
-        answer.tags(NO_TAGS)
-    answer.int32(0)  # throttle time
-    answer.tags(NO_TAGS if hints is None else hints.node_endpoints_tag(0))
-    return (answer.getvalue(),)
+            result.tags((hint,) if hint else NO_TAGS)
+        result.tags(NO_TAGS)
+    result.int32(0)  # throttle time
+    result.tags(NO_TAGS if hints is None else hints.node_endpoints_tag(0))
+    return (result.getvalue(),)
 
 
-def _answer_of_one_batch(name: str, topic_id: UUID | None, number: int, version: int, outcome: ProduceOutcome) -> bytes:
-    """Like `write_answer`, for one partition without an error, in flexible versions."""
+def _response_of_one_batch(
+    name: str, topic_id: UUID | None, number: int, version: int, outcome: ProduceOutcome
+) -> bytes:
+    """Like `write_response`, for one partition without an error, in flexible versions."""
     append_time = outcome.log_append_time_ms
     appended = _ONE_APPENDED.pack(
         2,  # one partition
@@ -405,11 +411,11 @@ def _answer_of_one_batch(name: str, topic_id: UUID | None, number: int, version:
     return b"\2" + uvarint(len(text) + 1) + text + appended
 
 
-def _write_partition(answer: WireWriter, version: int, index: int, outcome: ProduceOutcome) -> None:
+def _write_partition(result: WireWriter, version: int, index: int, outcome: ProduceOutcome) -> None:
     error = outcome.error
     if error is ErrorCode.KAFKA_STORAGE_ERROR and version <= 3:
         error = ErrorCode.NOT_LEADER_OR_FOLLOWER  # older clients do not know the new error; this one makes them retry
-    answer.pack(
+    result.pack(
         _PARTITION,
         index,
         error,
@@ -417,11 +423,11 @@ def _write_partition(answer: WireWriter, version: int, index: int, outcome: Prod
         -1 if outcome.log_append_time_ms is None else outcome.log_append_time_ms,
     )
     if version >= 5:
-        answer.int64(-1 if outcome.log_start_offset is None else outcome.log_start_offset)
+        result.int64(-1 if outcome.log_start_offset is None else outcome.log_start_offset)
     if version >= 8:
-        answer.count(len(outcome.record_errors))
+        result.count(len(outcome.record_errors))
         for batch_index, reason in outcome.record_errors:
-            answer.int32(batch_index)
-            answer.nullable_string(reason)
-            answer.tags(())
-        answer.nullable_string(outcome.message if error else None)
+            result.int32(batch_index)
+            result.nullable_string(reason)
+            result.tags(())
+        result.nullable_string(outcome.message if error else None)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from ....proto.errors import ErrorCode
-from ...groups.group_request import SyncAnswer, SyncRequest
+from ...groups.group_request import SyncRequest, SyncResult
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 
@@ -22,8 +22,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Responds when the leader's assignment is committed."""
     protocol_type, protocol_name = get(request, "protocol_type", None), get(request, "protocol_name", None)
     if context.api_version >= _PROTOCOL_VERSION and (protocol_type is None or protocol_name is None):
-        return _response(SyncAnswer(ErrorCode.INCONSISTENT_GROUP_PROTOCOL), context)
-    answer = await context.groups.sync(
+        return _response(SyncResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL), context)
+    result = await context.groups.sync(
         SyncRequest(
             group_id=request.group_id,
             generation_id=request.generation_id,
@@ -34,15 +34,15 @@ async def handle(request: Any, context: RequestContext) -> Any:
             assignments={each.member_id: bytes(each.assignment) for each in request.assignments},
         )
     )
-    return _response(answer, context)
+    return _response(result, context)
 
 
-def _response(answer: SyncAnswer, context: RequestContext) -> Any:
+def _response(result: SyncResult, context: RequestContext) -> Any:
     return make(
         context.schema.SyncGroupResponse,
         throttle_time=NO_THROTTLE,
-        error_code=answer.error,
-        protocol_type=answer.protocol_type,
-        protocol_name=answer.protocol_name,
-        assignment=answer.assignment,
+        error_code=result.error,
+        protocol_type=result.protocol_type,
+        protocol_name=result.protocol_name,
+        assignment=result.assignment,
     )

@@ -41,7 +41,7 @@ _ADDING_VERSION: Final = 5
 async def handle(request: Any, context: RequestContext) -> Any:
     """Returns an error code for each partition. If one topic is missing, the offsets of the others are committed."""
     version, schema = context.api_version, context.schema
-    answer = await context.groups.commit_transaction_offsets(
+    result = await context.groups.commit_transaction_offsets(
         TransactionOffsetCommitRequest(
             transaction=ProducerTransaction(
                 request.transactional_id,
@@ -60,7 +60,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             connection=context.connection,
         )
     )
-    errors = (_told(error, version) for error in answer.errors)
+    errors = (_told(error, version) for error in result.errors)
     return schema.TxnOffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(

@@ -26,31 +26,31 @@ _SAFE_DOWNGRADE: Final = 2
 async def handle(request: Any, context: RequestContext) -> Any:
     """Changes all features or none. Responds once this broker has the new level in its metadata."""
     if not context.allows(Operation.ALTER, ResourceType.CLUSTER):
-        return _answer(request, context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "")
+        return _response(request, context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "")
     image = context.broker.image()
     finalized = finalized_levels(image.transaction_version, image.metadata_version)
     updates = {update.feature: update for update in request.feature_updates}
     wanted = updates.pop(METADATA_VERSION_FEATURE, None)
     for name, update in updates.items():
         if update.max_version_level != finalized.get(name, 0):
-            return _answer(
+            return _response(
                 request,
                 context,
                 ErrorCode.INVALID_UPDATE_VERSION,
                 f"{name[:80]!r} cannot be changed: only {METADATA_VERSION_FEATURE} can be",
             )
     if wanted is None:
-        return _answer(request, context, ErrorCode.NONE, "")
+        return _response(request, context, ErrorCode.NONE, "")
     command = UpdateFeaturesCommand(
         metadata_version=wanted.max_version_level,
         validate_only=get(request, "validate_only", False),
         upgrade_type=_SAFE_DOWNGRADE if get(wanted, "allow_downgrade", False) else get(wanted, "upgrade_type", 0),
     )
     response = await context.commands.submit(Command(update_features=command), milliseconds(request.timeout))
-    return _answer(request, context, ErrorCode.of(response.error_code), response.error_message)
+    return _response(request, context, ErrorCode.of(response.error_code), response.error_message)
 
 
-def _answer(request: Any, context: RequestContext, error: ErrorCode, message: str) -> Any:
+def _response(request: Any, context: RequestContext, error: ErrorCode, message: str) -> Any:
     schema, text = context.schema, error_message(error, message)
     results = {}
     if context.api_version < 2:

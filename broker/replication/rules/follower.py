@@ -32,7 +32,7 @@ class LocalLog(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class LeaderAnswer:
+class LeaderResponse:
     """The leader's answer for one partition, but for the record bytes."""
 
     leader_epoch: LeaderEpoch  # under which it was asked; the leader's own, but with an error
@@ -88,21 +88,21 @@ _ASK_AGAIN: Final = AskAgain()
 _DISCARD: Final = Discard()
 
 
-def decide(leader_epoch: LeaderEpoch, log: LocalLog, answer: LeaderAnswer) -> Action:
+def decide(leader_epoch: LeaderEpoch, log: LocalLog, response: LeaderResponse) -> Action:
     """What a follower in `leader_epoch` does with the leader's answer."""
-    if answer.leader_epoch != leader_epoch:
+    if response.leader_epoch != leader_epoch:
         return _DISCARD
-    if answer.error is ErrorCode.NONE:
-        if answer.fetch_offset != log.log_end_offset:
+    if response.error is ErrorCode.NONE:
+        if response.fetch_offset != log.log_end_offset:
             return _ASK_AGAIN
         return (
             _APPEND
-            if answer.diverging_epoch is None
-            else _truncation(log, *answer.diverging_epoch, answer.log_start_offset)
+            if response.diverging_epoch is None
+            else _truncation(log, *response.diverging_epoch, response.log_start_offset)
         )
-    if answer.error is ErrorCode.OFFSET_OUT_OF_RANGE:
-        return _out_of_range(log, answer)
-    return BackOff(answer.error, answer.error in _OUR_LEADER_EPOCH_IS_OLD)
+    if response.error is ErrorCode.OFFSET_OUT_OF_RANGE:
+        return _out_of_range(log, response)
+    return BackOff(response.error, response.error in _OUR_LEADER_EPOCH_IS_OLD)
 
 
 def _truncation(log: LocalLog, epoch: LeaderEpoch, leaders_end_offset: Offset, leaders_start: Offset) -> Action:
@@ -115,10 +115,10 @@ def _truncation(log: LocalLog, epoch: LeaderEpoch, leaders_end_offset: Offset, l
     return TruncateTo(min(agreed, log.log_end_offset))
 
 
-def _out_of_range(log: LocalLog, answer: LeaderAnswer) -> Action:
-    if answer.fetch_offset != log.log_end_offset:
+def _out_of_range(log: LocalLog, response: LeaderResponse) -> Action:
+    if response.fetch_offset != log.log_end_offset:
         return _ASK_AGAIN
     empty = log.log_start_offset == log.log_end_offset
-    if answer.log_start_offset > log.log_end_offset or (empty and answer.log_start_offset != log.log_end_offset):
-        return StartOverAt(answer.log_start_offset)
-    return BackOff(answer.error, for_metadata=False)
+    if response.log_start_offset > log.log_end_offset or (empty and response.log_start_offset != log.log_end_offset):
+        return StartOverAt(response.log_start_offset)
+    return BackOff(response.error, for_metadata=False)

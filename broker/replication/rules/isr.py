@@ -48,7 +48,7 @@ class IsrProposal:
 
 
 @dataclass(frozen=True, slots=True)
-class IsrAnswer:
+class IsrResult:
     """The controller's answer for one partition; the last three are None unless `error` is NONE."""
 
     error: ErrorCode
@@ -89,24 +89,24 @@ class IsrState:
         invariant(grows or proposal.isr < self.committed, "an ISR change either grows or shrinks")
         return IsrState(self.committed, self.partition_epoch, proposal, proposal.isr if grows else self.committed)
 
-    def answered(self, proposal: IsrProposal, answer: IsrAnswer) -> tuple[IsrState, Verdict]:
+    def answered(self, proposal: IsrProposal, response: IsrResult) -> tuple[IsrState, Verdict]:
         """The state after the controller's answer to `proposal`; void unless that is what is in flight."""
         if self.pending is not proposal:
             return self, Verdict.IGNORED
-        if answer.error is ErrorCode.NONE:
-            return self._accepted(proposal, answer)
-        if answer.error in _REVERTS:
+        if response.error is ErrorCode.NONE:
+            return self._accepted(proposal, response)
+        if response.error in _REVERTS:
             return IsrState.settled(self.committed, self.partition_epoch), Verdict.REVERTED
-        if answer.error in _WAITS_FOR_METADATA:
+        if response.error in _WAITS_FOR_METADATA:
             return self, Verdict.WAITS_FOR_METADATA
         return self, Verdict.RETRY
 
-    def _accepted(self, proposal: IsrProposal, answer: IsrAnswer) -> tuple[IsrState, Verdict]:
-        if answer.isr is None or answer.partition_epoch is None or answer.leader_epoch != proposal.leader_epoch:
+    def _accepted(self, proposal: IsrProposal, response: IsrResult) -> tuple[IsrState, Verdict]:
+        if response.isr is None or response.partition_epoch is None or response.leader_epoch != proposal.leader_epoch:
             return self, Verdict.WAITS_FOR_METADATA
-        if answer.partition_epoch < self.partition_epoch:
+        if response.partition_epoch < self.partition_epoch:
             return self, Verdict.WAITS_FOR_METADATA
-        return IsrState.settled(answer.isr, answer.partition_epoch), Verdict.COMMITTED
+        return IsrState.settled(response.isr, response.partition_epoch), Verdict.COMMITTED
 
     def replaced(self, isr: Iterable[BrokerId], partition_epoch: PartitionEpoch) -> IsrState:
         """The state after metadata: a newer partition epoch ends what was pending, an older one says nothing new."""

@@ -23,7 +23,7 @@ from typing import Final
 
 from ....cluster.invariant import invariant
 from ....proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
-from .isr import IsrAnswer, IsrProposal, IsrState, Verdict
+from .isr import IsrProposal, IsrResult, IsrState, Verdict
 from .offsets import UNKNOWN_OFFSET
 
 _REFUSED_WAIT_MS: Final = 500
@@ -238,11 +238,11 @@ class LeaderState:
         return (*self._maybe_expand_idle(now_ms), *self._high_watermark_effects(now_ms))
 
     def alter_partition_answered(
-        self, proposal: IsrProposal, answer: IsrAnswer, now_ms: int
+        self, proposal: IsrProposal, response: IsrResult, now_ms: int
     ) -> tuple[Effects, Verdict]:
         """The controller answered `proposal`."""
         before = self.isr
-        self.isr, verdict = before.answered(proposal, answer)
+        self.isr, verdict = before.answered(proposal, response)
         if verdict is Verdict.REVERTED:
             for broker_id in proposal.isr - before.committed:
                 if (follower := self.followers.get(broker_id)) is not None:

@@ -91,7 +91,7 @@ class FollowerSession:
         self, key: PartitionKey, partition: Partition, data: ReplicaPartitionData, records: bytes, received: Received
     ) -> None:
         try:
-            action = partition.apply_leader_answer(data, records)
+            action = partition.apply_leader_response(data, records)
         except DiskFullError as error:
             partition.suspend(error)
             received.ask.append(key)  # this withdraws the position
@@ -153,6 +153,6 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     position.log_start_offset = log.log_start_offset
     position.high_watermark = partition.high_watermark
     position.confirmed_round = partition.confirmed_round
-    # An electable replica holds every committed record; see `Partition.apply_leader_answer`.
+    # An electable replica holds every committed record; see `Partition.apply_leader_response`.
     if last_epoch is not None and log.cleaned_by > log.log_end_offset and not partition.electable:
         position.cleaned_by, position.cleaned_by_epoch = log.cleaned_by, log.cleaned_by_epoch

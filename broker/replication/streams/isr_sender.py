@@ -24,7 +24,7 @@ from ....proto.command_pb2 import (
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch
 from ....proto.metadata_pb2 import RECOVERED
-from ..rules.isr import IsrAnswer, IsrProposal, Verdict
+from ..rules.isr import IsrProposal, IsrResult, Verdict
 
 if TYPE_CHECKING:
     from ..leader_replica import LeaderReplica, PartitionKey
@@ -109,15 +109,15 @@ class IsrChanges:
 
     def _take(self, change: IsrChange, outcome: AlterPartitionOutcome | None) -> Verdict:
         leader, proposal = change
-        answer = IsrAnswer(ErrorCode.UNKNOWN_SERVER_ERROR) if outcome is None else _answer_of(outcome)
-        effects, verdict = leader.state.alter_partition_answered(proposal, answer, self._clock.monotonic_ms())
+        response = IsrResult(ErrorCode.UNKNOWN_SERVER_ERROR) if outcome is None else _response_of(outcome)
+        effects, verdict = leader.state.alter_partition_answered(proposal, response, self._clock.monotonic_ms())
         logger.log(
-            logging.DEBUG if answer.error is ErrorCode.NONE else logging.INFO,
+            logging.DEBUG if response.error is ErrorCode.NONE else logging.INFO,
             "isr_change_answered partition=%s epoch=%d isr=%s error=%s verdict=%s",
             leader,
             proposal.leader_epoch,
             sorted(leader.state.isr.committed),
-            answer.error.name,
+            response.error.name,
             verdict.name,
         )
         if self._leads(leader):
@@ -125,11 +125,11 @@ class IsrChanges:
         return verdict
 
 
-def _answer_of(outcome: AlterPartitionOutcome) -> IsrAnswer:
+def _response_of(outcome: AlterPartitionOutcome) -> IsrResult:
     error = ErrorCode.of(outcome.error_code)
     if error is not ErrorCode.NONE:
-        return IsrAnswer(error)
-    return IsrAnswer(
+        return IsrResult(error)
+    return IsrResult(
         error,
         LeaderEpoch(outcome.leader_epoch),
         PartitionEpoch(outcome.partition_epoch),

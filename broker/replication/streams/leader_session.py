@@ -49,7 +49,7 @@ HIGH_WATERMARK_DELAY_MS: Final = 500
 Kafka, followers learn of it as late."""
 SMALL_BYTES: Final = 16 * 1024
 """The follower must answer a message with no more records than this before it gets the next one."""
-ANSWER_MS_MAX: Final = 50
+RESPONSE_MS_MAX: Final = 50
 """But no longer than this: the follower may have a problem with one partition, and others must not wait for it."""
 AHEAD_POSITIONS_MAX: Final = 10_000
 """How many more positions than this broker has partitions may wait for its metadata."""
@@ -116,7 +116,7 @@ class LeaderSession:
         self._rest_due_ms = 0
         self._credit_bytes = 0
         self._unanswered: set[PartitionKey] = set()  # of the last message, if that was small
-        self._answer_due_ms = 0
+        self._response_due_ms = 0
 
     @property
     def armed_count(self) -> int:
@@ -183,7 +183,7 @@ class LeaderSession:
         leader.follower_fetched(self.broker_id, self.broker_epoch, position.fetch_offset, now_ms)
         if self._positions.get(key) is not position or key in self._ready:
             return  # carrying that out has told this very stream something
-        if partition.log.log_end_offset > position.fetch_offset or self._owes_an_answer(key, leader):
+        if partition.log.log_end_offset > position.fetch_offset or self._owes_a_response(key, leader):
             self._ready[key] = None
             return
         leader.armed[self] = None
@@ -192,7 +192,7 @@ class LeaderSession:
         elif leader.state.high_watermark > position.high_watermark:
             self.high_watermark_ready(key)
 
-    def _owes_an_answer(self, key: PartitionKey, leader: LeaderReplica) -> bool:
+    def _owes_a_response(self, key: PartitionKey, leader: LeaderReplica) -> bool:
         """The follower was not sent the latest confirmation round yet; once is enough until the next tick."""
         wanted = leader.wanted_from(self.broker_id)
         return wanted > 0 and (leader.leader_epoch, wanted) > self._offered.get(key, (-1, 0))
@@ -326,7 +326,7 @@ class LeaderSession:
             return None
         self._credit_bytes -= sent_bytes
         if sent_bytes <= SMALL_BYTES and not self._ready:
-            self._await_answer(with_records)
+            self._await_response(with_records)
         return response
 
     # --- throttled partitions --------------------------------------------------------------------------------
@@ -347,7 +347,7 @@ class LeaderSession:
         key, leader = partition.key, self._leader_for(partition, position)
         if (
             leader is None
-            or self._owes_an_answer(key, leader)
+            or self._owes_a_response(key, leader)
             or partition.log.log_start_offset > position.log_start_offset
             or _error_or_divergence(partition, position, self.broker_id) is not None
         ):
@@ -379,15 +379,15 @@ class LeaderSession:
 
     # --- the response ----------------------------------------------------------------------------------------
 
-    def _await_answer(self, keys: Iterable[PartitionKey]) -> None:
+    def _await_response(self, keys: Iterable[PartitionKey]) -> None:
         """Logs that are flushed first are answered late, and each at its own time."""
         self._unanswered = {key for key in keys if not self._partitions[key].log.owes_flush}
-        self._answer_due_ms = self._clock.monotonic_ms() + ANSWER_MS_MAX
+        self._response_due_ms = self._clock.monotonic_ms() + RESPONSE_MS_MAX
 
     def _must_wait(self) -> bool:
         if not self._unanswered:
             return False
-        left_ms = self._answer_due_ms - self._clock.monotonic_ms()
+        left_ms = self._response_due_ms - self._clock.monotonic_ms()
         if left_ms > 0:
             self._wake_later(left_ms)
             return True

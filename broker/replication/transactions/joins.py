@@ -18,7 +18,7 @@ from .membership import MembershipChecker, MembershipQuestion, TransactionWriter
 
 logger = logging.getLogger(__name__)
 
-ANSWER_TIMEOUT_SECONDS: Final = 10.0
+RESPONSE_TIMEOUT_SECONDS: Final = 10.0
 """The checker has its own, shorter time-outs. This one keeps a batch from waiting for ever."""
 
 
@@ -28,7 +28,7 @@ class Join(NamedTuple):
     topic_partition: TopicPartition
     topic_id: TopicId | None
     guard: TransactionGuard
-    answer: asyncio.Future[ErrorCode]
+    response: asyncio.Future[ErrorCode]
 
 
 class TransactionJoins:
@@ -56,7 +56,7 @@ class TransactionJoins:
         guard = guards.ask(writer, first_sequence)
         join = Join(topic_partition, topic_id, guard, asyncio.get_running_loop().create_future())
         if guard.is_member:
-            join.answer.set_result(ErrorCode.NONE)
+            join.response.set_result(ErrorCode.NONE)
             return join
         joins = self._next.get(writer)
         if joins is None:
@@ -82,16 +82,16 @@ class TransactionJoins:
             tuple(topic_ids.values()),
             max(join.guard.guards.coordinator_epoch(writer.producer_id) for join in joins),
         )
-        answers: Sequence[ErrorCode] = ()
+        responses: Sequence[ErrorCode] = ()
         try:
-            async with asyncio.timeout(ANSWER_TIMEOUT_SECONDS):
-                answers = await self._checker.check(question)
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                responses = await self._checker.check(question)
         except TimeoutError:
             logger.warning("transaction_coordinator_silent question=%s", question)
         except Exception:  # the outermost loop of the task
             logger.exception("transaction_check_failed question=%s", question)
         finally:
-            _answer(joins, dict(zip(partitions, answers, strict=False)))
+            _respond(joins, dict(zip(partitions, responses, strict=False)))
 
     async def shutdown(self) -> None:
         """Stops asking. Those who wait get NOT_ENOUGH_REPLICAS."""
@@ -100,13 +100,13 @@ class TransactionJoins:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         for joins in self._next.values():  # their tasks had not begun
-            _answer(joins, {})
+            _respond(joins, {})
         self._next.clear()
 
 
-def _answer(joins: Iterable[Join], answers: Mapping[TopicPartition, ErrorCode]) -> None:
+def _respond(joins: Iterable[Join], responses: Mapping[TopicPartition, ErrorCode]) -> None:
     for join in joins:
-        error = answers.get(join.topic_partition, ErrorCode.NOT_ENOUGH_REPLICAS)
+        error = responses.get(join.topic_partition, ErrorCode.NOT_ENOUGH_REPLICAS)
         join.guard.guards.answered(join.guard, is_member=error is ErrorCode.NONE)
-        if not join.answer.done():
-            join.answer.set_result(error)
+        if not join.response.done():
+            join.response.set_result(error)

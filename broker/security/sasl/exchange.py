@@ -27,7 +27,7 @@ class Login:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """The server's next token. With `login` the exchange is complete.
 
     With `refusal` the login has failed, and the token says so in the words of the mechanism. A client that takes error
@@ -42,7 +42,7 @@ class Answer:
 class Exchange(Protocol):
     """One login by one mechanism."""
 
-    def take(self, token: bytes) -> Answer | Awaitable[Answer]:
+    def take(self, token: bytes) -> Response | Awaitable[Response]:
         """Reads the client's next token. Only mechanisms that must wait for something return an awaitable.
 
         :raises LoginError: the exchange has failed

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from .exchange import Answer, Login, LoginError, LoginPostponedError
+from .exchange import Login, LoginError, LoginPostponedError, Response
 from .key_set import KeySet
 from .web_token import LENGTH_MAX, ClaimRules, check_claims, read_token
 
@@ -37,18 +37,18 @@ class OAuthBearerExchange:
         self._now_s = now_s
         self._failure: LoginError | None = None
 
-    async def take(self, token: bytes) -> Answer:
+    async def take(self, token: bytes) -> Response:
         if self._failure is not None:
             raise self._failure
         if len(token) > _MESSAGE_BYTES_MAX:
             raise LoginError(f"a message of {len(token)} bytes")
         try:
-            return Answer(b"", await self._check(token))
+            return Response(b"", await self._check(token))
         except LoginPostponedError:
             raise
         except LoginError as error:
             self._failure = error  # the client confirms first that it has understood
-            return Answer(_REFUSED, refusal=error)
+            return Response(_REFUSED, refusal=error)
 
     async def _check(self, message: bytes) -> Login:
         found = _FIRST.fullmatch(message.decode("utf-8", "replace"))

@@ -12,7 +12,7 @@ from typing import Final
 
 from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from .credentials import Credentials
-from .exchange import Answer, Login, LoginError, LoginPostponedError
+from .exchange import Login, LoginError, LoginPostponedError, Response
 
 _TOKEN_BYTES_MAX: Final = 4096
 CHECKS_MAX: Final = 4
@@ -55,7 +55,7 @@ class PlainExchange:
         self._credentials = credentials
         self._checker = checker
 
-    async def take(self, token: bytes) -> Answer:
+    async def take(self, token: bytes) -> Response:
         if len(token) > _TOKEN_BYTES_MAX:
             raise LoginError(f"a token of {len(token)} bytes")
         try:
@@ -74,4 +74,4 @@ class PlainExchange:
             raise LoginError(f"wrong password for user {user!r}, or no such user")
         if self._credentials.strongest(user) != known:
             raise LoginError(f"the password of user {user!r} has just changed")
-        return Answer(b"", Login(user))
+        return Response(b"", Login(user))

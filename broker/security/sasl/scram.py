@@ -21,7 +21,7 @@ from typing import Final
 
 from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from .credentials import Credentials
-from .exchange import Answer, Login, LoginError
+from .exchange import Login, LoginError, Response
 
 _NAME: Final = r"(?:[^=,\x00]|=2C|=3D)+"
 _NONCE: Final = r"[\x21-\x2B\x2D-\x7E]+"
@@ -50,7 +50,7 @@ class ScramExchange:
         self._new_nonce = new_nonce
         self._begun: tuple[str, str, str, str] | None = None  # user, header, nonce, messages so far
 
-    def take(self, token: bytes) -> Answer:
+    def take(self, token: bytes) -> Response:
         if len(token) > _TOKEN_BYTES_MAX:
             raise LoginError(f"a token of {len(token)} bytes")
         try:
@@ -59,7 +59,7 @@ class ScramExchange:
             raise LoginError("a token that is no text") from error
         return self._first(text) if self._begun is None else self._last(text, *self._begun)
 
-    def _first(self, text: str) -> Answer:
+    def _first(self, text: str) -> Response:
         found = _FIRST.fullmatch(text)
         if found is None:
             raise LoginError("the first message is not valid")
@@ -70,11 +70,11 @@ class ScramExchange:
             raise LoginError(f"user {user!r} wants to be taken for somebody else")
         credential = self._known(user)
         nonce = found["nonce"] + self._new_nonce()
-        answer = f"r={nonce},s={base64.b64encode(credential.salt).decode()},i={credential.iterations}"
-        self._begun = user, found["header"], nonce, f"{found['bare']},{answer}"
-        return Answer(answer.encode())
+        response = f"r={nonce},s={base64.b64encode(credential.salt).decode()},i={credential.iterations}"
+        self._begun = user, found["header"], nonce, f"{found['bare']},{response}"
+        return Response(response.encode())
 
-    def _last(self, text: str, user: str, header: str, nonce: str, messages: str) -> Answer:
+    def _last(self, text: str, user: str, header: str, nonce: str, messages: str) -> Response:
         found = _FINAL.fullmatch(text)
         if found is None:
             raise LoginError("the last message is not valid")
@@ -98,8 +98,8 @@ class ScramExchange:
         is_right = hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key)
         if not is_right or self._credentials.find(user, self._mechanism) is None:
             raise LoginError(f"wrong password for user {user!r}, or no such user")
-        answer = base64.b64encode(hmac.digest(credential.server_key, about, digest)).decode()
-        return Answer(f"v={answer}".encode(), Login(user))
+        response = base64.b64encode(hmac.digest(credential.server_key, about, digest)).decode()
+        return Response(f"v={response}".encode(), Login(user))
 
     def _known(self, user: str) -> ScramCredential:
         found = self._credentials.find(user, self._mechanism)

@@ -25,7 +25,7 @@ from ...structs import ConsumerGroupMetadata
 from .membership import (
     GroupMembership,
     Instructions,
-    JoinAnswer,
+    JoinResult,
     MemberState,
     SendHeartbeat,
     SendJoin,
@@ -295,12 +295,12 @@ class GroupMember:
                 request.protocols.append(pb.GroupProtocol(name=assignor.name, metadata=metadata))
             timeout_ms = config.max_poll_interval_ms + _JOIN_MARGIN_MS
             response: pb.JoinGroupResponse = await self._coordinator.call_patiently("JoinGroup", request, timeout_ms)
-            answer = _join_answer(response)
+            result = _join_result(response)
         except KafkaError as error:
             logger.info("group_join_failed group=%s error=%s", self.group_id, error)
-            answer = JoinAnswer(_code_of(error), str(error))
-        self._coordinator.note(answer.error)
-        self._act(self._machine.join_answered(instruction.attempt, answer, self._clock.monotonic_ms()))
+            result = JoinResult(_code_of(error), str(error))
+        self._coordinator.note(result.error)
+        self._act(self._machine.join_answered(instruction.attempt, result, self._clock.monotonic_ms()))
 
     def _subscription(self, assignor: Assignor) -> ConsumerProtocolSubscription:
         topics = tuple(sorted(self.topics or ()))
@@ -415,8 +415,8 @@ def _code_of(error: KafkaError) -> ErrorCode:
     return error.error_code
 
 
-def _join_answer(response: pb.JoinGroupResponse) -> JoinAnswer:
-    return JoinAnswer(
+def _join_result(response: pb.JoinGroupResponse) -> JoinResult:
+    return JoinResult(
         error=ErrorCode.of(response.error_code),
         message=response.error_message,
         member_id=response.member_id,

@@ -44,7 +44,7 @@ class MemberState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class JoinAnswer:
+class JoinResult:
     """The response to JoinGroup. `members` is only for the group leader, and is not interpreted here."""
 
     error: ErrorCode
@@ -206,19 +206,19 @@ class GroupMembership:
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def join_answered(self, attempt: int, answer: JoinAnswer, now_ms: int) -> Instructions:
+    def join_answered(self, attempt: int, response: JoinResult, now_ms: int) -> Instructions:
         """Handles the response to JoinGroup."""
         if attempt != self._attempt or self.state is not MemberState.JOINING:
             return []
-        error = answer.error
+        error = response.error
         if error is ErrorCode.MEMBER_ID_REQUIRED:
-            self.member_id = answer.member_id
+            self.member_id = response.member_id
             return self._send_join()
         if error is ErrorCode.NONE:
-            return self._joined(answer, now_ms)
+            return self._joined(response, now_ms)
         if error.retriable or error in _RETRIED:
             return self._retry_join(now_ms)
-        return self._refused(error, answer.message)
+        return self._refused(error, response.message)
 
     def shared_out(self, attempt: int, assignments: dict[str, bytes]) -> Instructions:
         """The group leader has computed the assignment of each member."""
@@ -343,16 +343,16 @@ class GroupMembership:
         self._retry_at_ms = now_ms + int(self._backoff_ms())
         return []
 
-    def _joined(self, answer: JoinAnswer, now_ms: int) -> Instructions:
-        self.member_id = answer.member_id
-        self.generation_id = answer.generation_id
-        self.protocol_name = answer.protocol_name
-        self.is_leader = answer.leader == answer.member_id
+    def _joined(self, response: JoinResult, now_ms: int) -> Instructions:
+        self.member_id = response.member_id
+        self.generation_id = response.generation_id
+        self.protocol_name = response.protocol_name
+        self.is_leader = response.leader == response.member_id
         self.state = MemberState.SYNCING
         self._next_heartbeat_ms = now_ms + self._heartbeat_interval_ms
         self._heartbeat_sent_ms = None
         if self.is_leader:
-            return [ShareOut(self._attempt, answer.protocol_name, answer.members, answer.skip_assignment)]
+            return [ShareOut(self._attempt, response.protocol_name, response.members, response.skip_assignment)]
         return self._send_sync({})
 
     def _send_sync(self, assignments: dict[str, bytes]) -> Instructions:

@@ -250,8 +250,8 @@ class GroupOffsets:
         gone: KafkaError | None = None
         missed = [
             offset
-            for offset, answer in zip(request.offsets, response.partitions, strict=True)
-            if answer.error_code in _NO_SUCH_TOPIC
+            for offset, result in zip(request.offsets, response.partitions, strict=True)
+            if result.error_code in _NO_SUCH_TOPIC
         ]
         if missed:  # or the coordinator does not know the topic yet
             topics = {offset.topic for offset in missed}

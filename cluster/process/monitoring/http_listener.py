@@ -90,7 +90,7 @@ class HttpListener:
                 async with asyncio.timeout(REQUEST_SECONDS_MAX):
                     head = await reader.readuntil(b"\r\n\r\n")
                 async with asyncio.timeout(RESPONSE_SECONDS_MAX):
-                    await self._answer(head.split(b"\r\n", 1)[0].decode("latin-1"), writer)
+                    await self._respond(head.split(b"\r\n", 1)[0].decode("latin-1"), writer)
         except (TimeoutError, OSError, EOFError, asyncio.LimitOverrunError):
             pass  # the client is gone, slow, or speaks something else
         except Exception:
@@ -99,7 +99,7 @@ class HttpListener:
             self._connections -= 1
             writer.close()
 
-    async def _answer(self, request_line: str, writer: asyncio.StreamWriter) -> None:
+    async def _respond(self, request_line: str, writer: asyncio.StreamWriter) -> None:
         method, _, rest = request_line.partition(" ")
         target, _, version = rest.partition(" ")
         path, _, query = target.partition("?")

@@ -20,8 +20,8 @@ from urllib.parse import quote
 
 from .schema import Schema
 
-ANSWER_S_MAX: Final = 5.0
-ANSWER_BYTES_MAX: Final = 4 << 20
+RESPONSE_S_MAX: Final = 5.0
+RESPONSE_BYTES_MAX: Final = 4 << 20
 REFERENCES_MAX: Final = 100
 KEPT_MAX: Final = 1_000
 RETRY_AFTER_S: Final = 30.0
@@ -110,9 +110,9 @@ class Registry:
         if self._settings.user:
             login = base64.b64encode(f"{self._settings.user}:{self._settings.password}".encode()).decode()
             request.add_unredirected_header("Authorization", f"Basic {login}")  # no other server may see it
-        with urllib.request.urlopen(request, timeout=ANSWER_S_MAX, context=self._tls) as response:
-            content = response.read(ANSWER_BYTES_MAX + 1)
-        if len(content) > ANSWER_BYTES_MAX:
+        with urllib.request.urlopen(request, timeout=RESPONSE_S_MAX, context=self._tls) as response:
+            content = response.read(RESPONSE_BYTES_MAX + 1)
+        if len(content) > RESPONSE_BYTES_MAX:
             raise ValueError("the schema is too long")
-        answer: dict[str, Any] = json.loads(content)
-        return answer
+        result: dict[str, Any] = json.loads(content)
+        return result

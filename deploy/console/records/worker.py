@@ -189,7 +189,7 @@ def _plain(value: Any) -> str:
     return value.hex(" ") if isinstance(value, bytes) else str(value)
 
 
-def answer(decode: Decode | SchemaError, data: bytes) -> tuple[bool, bytes]:
+def response(decode: Decode | SchemaError, data: bytes) -> tuple[bool, bytes]:
     """Whether it worked, and the JSON or the reason. The reason has nothing of the record, which may be masked."""
     if isinstance(decode, SchemaError):
         return False, str(decode).encode()
@@ -217,7 +217,7 @@ def main() -> None:
         kind, number, length = REQUEST.unpack(head)
         content = source.read(length)
         if kind == DECODE:
-            worked, text = answer(schemas[number], content)
+            worked, text = response(schemas[number], content)
             continue
         worked, text = True, b""
         try:

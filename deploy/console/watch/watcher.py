@@ -24,7 +24,7 @@ INTERVAL_S: Final = 0.3
 IDLE_AFTER_S: Final = 30.0
 """Without a visitor, the cluster is asked less often after this time."""
 IDLE_INTERVAL_S: Final = 5.0
-ANSWER_S_MAX: Final = 8.0
+RESPONSE_S_MAX: Final = 8.0
 _ATTEMPT_S_MAX: Final = 2.0
 """If a broker does not answer within this time, another one is asked."""
 PARTITIONS_MAX: Final = 300
@@ -92,7 +92,7 @@ class Watcher:
         """Asks again and again, until it is cancelled."""
         while True:
             try:
-                async with asyncio.timeout(ANSWER_S_MAX):
+                async with asyncio.timeout(RESPONSE_S_MAX):
                     seen = await self._look()
             except (KafkaError, OSError, TimeoutError) as error:
                 self.problem = f"The cluster does not answer: {error or 'it took too long'}"

@@ -25,9 +25,9 @@ from harness.record_batches import record_batch
 VERSION: Final = 9
 AGAIN_SECONDS: Final = 0.1
 """As long as Java's producer waits before it asks again."""
-ANSWER_SECONDS_MAX: Final = 30
+RESPONSE_SECONDS_MAX: Final = 30
 """How long a broker may wait for the followers, as Java's producer has it. It still answers then."""
-SILENCE_SECONDS_MAX: Final = 2 * ANSWER_SECONDS_MAX
+SILENCE_SECONDS_MAX: Final = 2 * RESPONSE_SECONDS_MAX
 METADATA_SECONDS_MAX: Final = 10
 
 Partition = tuple[str, int]
@@ -91,19 +91,19 @@ def _produce(address: Address, partitions: Collection[Partition]) -> set[Partiti
     try:
         with socket.create_connection(address, timeout=SILENCE_SECONDS_MAX) as connection:
             connection.sendall(_frame(partitions))
-            with connection.makefile("rb") as answers:
-                (size,) = struct.unpack(">i", _read(answers, 4))
-                answer = _read(answers, size)
+            with connection.makefile("rb") as responses:
+                (size,) = struct.unpack(">i", _read(responses, 4))
+                response = _read(responses, size)
     except OSError:
         return unacked  # it is gone, which the metadata will tell in time
-    for topic in decode_response("produce", VERSION, answer[4:]).responses:
+    for topic in decode_response("produce", VERSION, response[4:]).responses:
         unacked -= {(topic.name, each.index) for each in topic.partition_responses if each.error_code == 0}
     return unacked
 
 
-def _read(answers: BinaryIO, size: int) -> bytes:
+def _read(responses: BinaryIO, size: int) -> bytes:
     """:raises ConnectionError: the broker closed before."""
-    data = answers.read(size)
+    data = responses.read(size)
     if len(data) < size:
         raise ConnectionError("no whole answer")
     return data
@@ -119,7 +119,7 @@ def _frame(partitions: Iterable[Partition]) -> bytes:
         part("produce", VERSION, "TopicProduceData", name=name, partition_data=tuple(data))
         for name, data in by_topic.items()
     )
-    timeout = timedelta(seconds=ANSWER_SECONDS_MAX)
+    timeout = timedelta(seconds=RESPONSE_SECONDS_MAX)
     message = request("produce", VERSION, transactional_id=None, acks=-1, timeout=timeout, topic_data=topics)
     body = encode_header(KEYS["produce"], VERSION, 1, "bench", flexible=True) + encode(message)
     return struct.pack(">i", len(body)) + body

@@ -129,16 +129,16 @@ class Scraper(threading.Thread):
             time.sleep(1)
 
 
-def answer(cluster: Klamm, requests: Iterable[str]) -> None:
+def serve_requests(cluster: Klamm, requests: Iterable[str]) -> None:
     """Answers each request until there are no more."""
     for request in requests:
         name, *arguments = json.loads(request)
         try:
             found = getattr(cluster, name)
-            answer = {"result": found(*arguments) if callable(found) else found}
+            response = {"result": found(*arguments) if callable(found) else found}
         except Exception as error:  # noqa: BLE001 - the process that asked decides what it means
-            answer = {"error": f"{type(error).__name__}: {error}"}
-        print(json.dumps(answer), flush=True)
+            response = {"error": f"{type(error).__name__}: {error}"}
+        print(json.dumps(response), flush=True)
 
 
 def main() -> None:
@@ -150,7 +150,7 @@ def main() -> None:
         _ = cluster.local.observer  # imports grpc now, instead of taking processor time while the nodes start
         if scraper is not None:
             scraper.start()
-        answer(cluster, sys.stdin)
+        serve_requests(cluster, sys.stdin)
         if scraper is not None:
             print(f"metrics were read {scraper.scrapes} times", file=sys.stderr)
     finally:

@@ -232,9 +232,9 @@ def wait_until(
     """Asks until the answer is true. :raises ClientError: it was not in time."""
     deadline = time.monotonic() + timeout_s
     while True:
-        answer = condition()
-        if answer:
-            return answer
+        response = condition()
+        if response:
+            return response
         if time.monotonic() >= deadline:
             raise ClientError(f"waited {timeout_s:g} s in vain for {what}")
         time.sleep(each_s)

@@ -20,10 +20,10 @@ from harness.kafka_client import KEYS, decode_response, encode, encode_header, p
 
 VERSION: Final = 5
 EACH_SECONDS: Final = 0.1
-ANSWER_SECONDS_MAX: Final = 30
+RESPONSE_SECONDS_MAX: Final = 30
 CHUNK: Final = 65536
 
-Answer = tuple[str, bytearray]
+Response = tuple[str, bytearray]
 """The name of a topic that was asked for, and what has come of the answer."""
 
 
@@ -40,7 +40,7 @@ def create_first(addresses: Sequence[tuple[str, int]], prefix: str) -> str:
             for address in addresses:
                 asked += 1
                 name = f"{prefix}-{asked}"
-                connection = connections.enter_context(socket.create_connection(address, timeout=ANSWER_SECONDS_MAX))
+                connection = connections.enter_context(socket.create_connection(address, timeout=RESPONSE_SECONDS_MAX))
                 connection.sendall(_frame(name))
                 connection.setblocking(False)
                 selector.register(connection, selectors.EVENT_READ, (name, bytearray()))
@@ -84,6 +84,6 @@ def _frame(name: str) -> bytes:
         assignments=(),
         configs=(),
     )
-    message = request("create_topics", VERSION, topics=(topic,), timeout=timedelta(seconds=ANSWER_SECONDS_MAX))
+    message = request("create_topics", VERSION, topics=(topic,), timeout=timedelta(seconds=RESPONSE_SECONDS_MAX))
     body = encode_header(KEYS["create_topics"], VERSION, 1, "bench", flexible=True) + encode(message)
     return struct.pack(">i", len(body)) + body

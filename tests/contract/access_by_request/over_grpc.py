@@ -104,8 +104,8 @@ async def outcomes(address: str, security: Security, resources: Mapping[str, Res
 async def _services(channel: grpc.aio.Channel, metadata: Metadata) -> tuple[str, ...]:
     """The services that the broker says it has."""
     method = methods(("grpc.reflection.v1.ServerReflection",))["ServerReflectionInfo"]
-    answer = await _call(channel, method, {"list_services": "*"}, metadata)
-    return tuple(service.name for service in answer.list_services_response.service)
+    response = await _call(channel, method, {"list_services": "*"}, metadata)
+    return tuple(service.name for service in response.list_services_response.service)
 
 
 async def _log_in(channel: grpc.aio.Channel, security: Security, user: str) -> Metadata:
@@ -152,9 +152,11 @@ async def _call(channel: grpc.aio.Channel, method: MethodDescriptor, request: An
     """Returns the first response."""
     if isinstance(request, dict):
         request = GetMessageClass(method.input_type)(**request)
-    asks, answers = ("stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming))
+    asks, responses = (
+        "stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming)
+    )
     assert method.containing_service is not None
-    callable_ = getattr(channel, f"{asks}_{answers}")(
+    callable_ = getattr(channel, f"{asks}_{responses}")(
         f"/{method.containing_service.full_name}/{method.name}",
         request_serializer=type(request).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,

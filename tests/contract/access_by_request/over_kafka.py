@@ -53,8 +53,8 @@ class Listener:
         """:raises AssertionError: the login failed."""
         async with self.connect() as client:
             await begin_login(client, user, password)
-            _, answer = await client.receive()
-            assert not answer.error_code, answer
+            _, response = await client.receive()
+            assert not response.error_code, response
             yield client
 
 

@@ -74,8 +74,8 @@ async def prepare(admin: KafkaClient, rows: Sequence[Row]) -> dict[str, Resource
         producer = -1, -1
         if row.name in ids:
             fields = {"transactional_id": row.name, "transaction_timeout": TRANSACTION_TIMEOUT}
-            answer = await _when_ready(admin, "init_producer_id", fields)
-            producer = answer.producer_id, answer.producer_epoch
+            response = await _when_ready(admin, "init_producer_id", fields)
+            producer = response.producer_id, response.producer_epoch
         resources[row.name] = Resources(row.name, topic_ids.get(row.name, UNUSED_ID), *producer)
     await _create_groups(admin, rows, resources)
     await _create_users(admin, rows)
@@ -131,9 +131,9 @@ async def _join(admin: KafkaClient, name: str) -> None:
     epoch, assigned = 0, None
     async with asyncio.timeout(_READY_SECONDS_MAX):
         while not assigned:
-            answer = await _when_ready(admin, "consumer_group_heartbeat", {**member, "member_epoch": epoch, **topics})
-            epoch, topics = answer.member_epoch, {}
-            assigned = answer.assignment and answer.assignment.topic_partitions
+            response = await _when_ready(admin, "consumer_group_heartbeat", {**member, "member_epoch": epoch, **topics})
+            epoch, topics = response.member_epoch, {}
+            assigned = response.assignment and response.assignment.topic_partitions
 
 
 async def _create_users(admin: KafkaClient, rows: Iterable[Row]) -> None:

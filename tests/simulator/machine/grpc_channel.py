@@ -342,9 +342,9 @@ class Call:
             yield message
 
     def __await__(self) -> Generator[Any, None, Any]:
-        return self._answer().__await__()
+        return self._response().__await__()
 
-    async def _answer(self) -> Any:
+    async def _response(self) -> Any:
         while self._status is None:
             await self._next()
         self._raise_for(self._status)

@@ -180,7 +180,7 @@ class ServerCall:
         self._half_closed = False
         self._bell = Bell(self._loop)
         self._initial_sent = False
-        self._answer: bytes | None = None  # of a call with one response: it is sent with the status
+        self._response: bytes | None = None  # of a call with one response: it is sent with the status
         self._trailing: Any = ()
         self._code, self._details = grpc.StatusCode.OK, ""
         self._callbacks: list[Callable[[Any], None]] = []
@@ -233,8 +233,8 @@ class ServerCall:
         if not self._gone:
             self._calls.pop(self._number, None)
             status = (self._code, self._details, self._trailing)
-            if self._answer is not None and self._code is grpc.StatusCode.OK:
-                self._end.send(("answer", self._number, self._answer, *status))
+            if self._response is not None and self._code is grpc.StatusCode.OK:
+                self._end.send(("answer", self._number, self._response, *status))
             else:
                 self._end.send(("status", self._number, *status))
         for callback in self._callbacks:
@@ -257,7 +257,7 @@ class ServerCall:
         if isinstance(response, Awaitable):
             response = await response
         if not handler.response_streaming:
-            self._answer = encoded(handler.response_serializer, response)
+            self._response = encoded(handler.response_serializer, response)
 
     async def _iterate(self) -> AsyncIterator[Any]:
         while (request := await self.read()) is not grpc.aio.EOF:

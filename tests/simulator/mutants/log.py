@@ -103,7 +103,7 @@ MUTANTS: Final = (
                     "position.fetch_offset = max(log.log_start_offset, partition.high_watermark)",
                 ),
             ),
-            rewrite(partition_module, "decide", ("if answer.fetch_offset != log.log_end_offset:", "if False:")),
+            rewrite(partition_module, "decide", ("if response.fetch_offset != log.log_end_offset:", "if False:")),
             rewrite(partition_log, "checked_headers", ("elif not reaches_over:", "elif False:")),
         ),
     ),
@@ -270,7 +270,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 Partition,
-                "apply_leader_answer",
+                "apply_leader_response",
                 ("self.electable or self.log.is_whole_below(action.offset):", "True:"),
             ),
         ),

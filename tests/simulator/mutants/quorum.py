@@ -169,7 +169,7 @@ MUTANTS: Final = (
         "A response from an earlier term counts for entries of the current one.",
         "Raft: it confirms entries that its sender does not know.",
         (25, 0),
-        (rewrite(RaftMessages, "_on_answer", ("or answer.term < self._SyncObj__raftCurrentTerm", "")),),
+        (rewrite(RaftMessages, "_on_response", ("or response.term < self._SyncObj__raftCurrentTerm", "")),),
         prefer=("quorum",),
     ),
     Mutant(
@@ -180,8 +180,8 @@ MUTANTS: Final = (
         (
             rewrite(
                 RaftMessages,
-                "_on_answer",
-                ("bool(answer.learner_id) and node in self._SyncObj__otherNodes", "False"),
+                "_on_response",
+                ("bool(response.learner_id) and node in self._SyncObj__otherNodes", "False"),
             ),
         ),
         world="quorum",

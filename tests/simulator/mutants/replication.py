@@ -216,7 +216,7 @@ MUTANTS: Final = (
                 ("epoch is None or epoch < position.leader_epoch", "False"),
                 ("epoch > position.leader_epoch", "False"),
             ),
-            rewrite(partition_module, "decide", ("answer.leader_epoch != leader_epoch", "False")),
+            rewrite(partition_module, "decide", ("response.leader_epoch != leader_epoch", "False")),
         ),
     ),
     Mutant(

@@ -42,10 +42,10 @@ MUTANTS: Final = (
         rewrite(
             Transaction,
             "_write",
-            ("_Write(states[-1], answers, completes)", "_Write(states[-1], [], completes)"),
+            ("_Write(states[-1], results, completes)", "_Write(states[-1], [], completes)"),
             (
                 "return [Append(",
-                "return [*(Reply(ticket, answer) for ticket, _, answer in answers), Append(",
+                "return [*(Reply(ticket, result) for ticket, _, result in results), Append(",
             ),
         ),
     ),

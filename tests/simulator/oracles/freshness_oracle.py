@@ -33,12 +33,12 @@ class FreshnessOracle:
         oracles, asked_s = self._oracles, self._oracles.now_s
         shard = coordinator._topic.partition_of(request.group_id)
         topic = oracles.metadata.image.topics.get(OFFSETS_TOPIC)
-        answer = await fetch(coordinator, request)
-        if answer.error is not ErrorCode.NONE or topic is None or shard is None:
-            return answer
+        response = await fetch(coordinator, request)
+        if response.error is not ErrorCode.NONE or topic is None or shard is None:
+            return response
         told = {
             TopicPartition(each.topic, each.partition): None if each.offset is None else int(each.offset)
-            for each in answer.offsets
+            for each in response.offsets
             if each.error is ErrorCode.NONE
         }
         oracles.groups.told(
@@ -49,7 +49,7 @@ class FreshnessOracle:
             since_s=oracles.commits.of(topic.partitions[shard].topic_id_partition).promised_since_s,
             may_expire=oracles.clocks_are_far_off(),
         )
-        return answer
+        return response
 
     def _read(self, outcomes: Any, reader: Reader, fetch: Any) -> None:
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):

@@ -95,13 +95,13 @@ class _Controllers:
         self, apply: Callable[..., bytes], machine: MetadataStateMachine, command: bytes, index: int, term: int
     ) -> bytes:
         before = machine.image.end_offset
-        answer = apply(machine, command, index, term)
+        response = apply(machine, command, index, term)
         count = machine.image.end_offset - before
         if count:
             records = [record.SerializeToString(deterministic=True) for record in machine.log._records[-count:]]
             oracles = self._oracles
             oracles.metadata.applied(current_node_id(), command, records, machine.image, oracles.now_s)
-        return answer
+        return response
 
     def _restored(self, _: None, machine: MetadataStateMachine, __: bytes) -> None:
         self._oracles.metadata.restored(current_node_id(), machine.image)
@@ -395,12 +395,12 @@ class _Groups:
     async def _commit(self, commit: Callable[..., Any], coordinator: GroupCoordinator, request: Any) -> Any:
         shard = coordinator._topic.partition_of(request.group_id)
         tries = self._try(coordinator, request)
-        answer = await commit(coordinator, request)
-        for one, error in zip(tries, answer.errors, strict=True):
+        response = await commit(coordinator, request)
+        for one, error in zip(tries, response.errors, strict=True):
             if error is ErrorCode.NONE:
                 one.acked_s = self._oracles.now_s
                 self._check_epoch(coordinator, shard)
-        return answer
+        return response
 
     def _check_epoch(self, coordinator: GroupCoordinator, number: int | None) -> None:
         shard = None if number is None else coordinator._shards.get(number)
@@ -424,8 +424,8 @@ class _Groups:
         self, sync: Callable[..., Effects], group: ClassicGroup, request: SyncRequest, ticket: Ticket, now_ms: int
     ) -> Effects:
         effects = sync(group, request, ticket, now_ms)
-        answers = [each.answer for each in effects if isinstance(each, Reply) and each.ticket == ticket]
-        if all(answer.error is ErrorCode.NONE for answer in answers):
+        responses = [each.response for each in effects if isinstance(each, Reply) and each.ticket == ticket]
+        if all(response.error is ErrorCode.NONE for response in responses):
             self._took("sync", group, request.generation_id, request.member_id)
         return effects
 

@@ -68,7 +68,7 @@ class QuorumOracle:
         hooks.around(Journal, "deleteEntriesFrom", self._cut)
         hooks.after(VoteStore, "store", self._stored)
         hooks.around(RaftMessages, "_on_append", self._on_append)
-        hooks.around(RaftMessages, "_on_answer", self._on_answer)
+        hooks.around(RaftMessages, "_on_response", self._on_response)
         hooks.around(RaftCore, "apply_entry", self._apply)
         hooks.around(ActiveController, "propose", self._propose)
 
@@ -125,19 +125,19 @@ class QuorumOracle:
         """A controller has applied a command."""
         self._commands.setdefault(node_id, set()).add(hash(command))
 
-    def answers(self, node_id: int, command: bytes, kind: str) -> None:
+    def responds(self, node_id: int, command: bytes, kind: str) -> None:
         """A controller answers a command that it has proposed."""
         if hash(command) not in self._commands.get(node_id, ()):
             self._report(9, f"controller {node_id} answered {kind} by what it would do: it is not committed yet")
 
     # --- rule 11 ---------------------------------------------------------------------------------------------
 
-    def took_answer(self, node_id: int, term: int, answer_term: int, *, changed: bool) -> None:
+    def took_response(self, node_id: int, term: int, response_term: int, *, changed: bool) -> None:
         """A leader has processed a follower's answer; `changed`: its view of the follower is different now."""
-        if answer_term < term and changed:
+        if response_term < term and changed:
             self._report(
                 11,
-                f"controller {node_id} leads in term {term} and counts an answer that was given in term {answer_term}",
+                f"controller {node_id} leads in term {term} and counts a response from term {response_term}",
             )
 
     # --- hooks -----------------------------------------------------------------------------------------------
@@ -163,10 +163,12 @@ class QuorumOracle:
         self.cuts(current_node_id(), terms, self._append)
         cut(journal, entry_from)
 
-    def _on_answer(self, on_answer: Callable[..., None], raft: RaftMessages, node: Any, answer: NextNodeIndex) -> None:
+    def _on_response(
+        self, on_response: Callable[..., None], raft: RaftMessages, node: Any, response: NextNodeIndex
+    ) -> None:
         term, before = raft._SyncObj__raftCurrentTerm, _opinion(raft, node)
-        on_answer(raft, node, answer)
-        self.took_answer(current_node_id(), term, answer.term, changed=_opinion(raft, node) != before)
+        on_response(raft, node, response)
+        self.took_response(current_node_id(), term, response.term, changed=_opinion(raft, node) != before)
 
     def _apply(self, apply: Callable[..., None], core: RaftCore, entry: Entry) -> None:
         data, index, term = entry
@@ -181,7 +183,7 @@ class QuorumOracle:
         response: CommandResponse = await propose(controller, command, **named)
         if response.error_code not in _NOT_TAKEN:
             stamped = command.SerializeToString(deterministic=True)
-            self.answers(current_node_id(), stamped, str(command.WhichOneof("command")))
+            self.responds(current_node_id(), stamped, str(command.WhichOneof("command")))
         return response
 
 

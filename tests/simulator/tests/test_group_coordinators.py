@@ -93,13 +93,13 @@ async def _commit(world: World, client: Client, broker: int, epoch: int | None) 
 async def _fetch(world: World, client: Client, broker: int, epoch: int | None) -> ErrorCode:
     floor = client.floor
     request = fetch_request(client.group_id, ("t", 0), require_stable=world.random.random() < 0.5)
-    answer = await world.brokers[broker].coordinator.fetch_offsets(request)
-    if answer.error is ErrorCode.NONE:
+    response = await world.brokers[broker].coordinator.fetch_offsets(request)
+    if response.error is ErrorCode.NONE:
         assert epoch is not None and world.epoch_of(broker) == epoch, "shown outside of its leadership"
-        shown = -1 if answer.offsets[0].offset is None else int(answer.offsets[0].offset)
+        shown = -1 if response.offsets[0].offset is None else int(response.offsets[0].offset)
         assert floor <= shown <= client.tried, f"{client.group_id} epoch {epoch}: {shown}, was {floor}"
         client.floor = max(client.floor, shown)
-    return answer.error
+    return response.error
 
 
 async def replicate(world: World) -> None:

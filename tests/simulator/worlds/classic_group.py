@@ -119,16 +119,16 @@ class ClassicGroupWorld:
     def _carry_out(self, effects: Effects) -> None:
         for effect in effects:
             if isinstance(effect, Reply):
-                self._answer(effect)
+                self._respond(effect)
             else:
                 self._append(effect)
         self._set_alarm()
 
-    def _answer(self, reply: Reply) -> None:
+    def _respond(self, reply: Reply) -> None:
         waiting = self._waiting.pop(reply.ticket, None)
         if waiting is not None:
-            self.oracles.answered(reply.answer)
-            self._deliver(lambda: waiting.answered(reply.answer))
+            self.oracles.answered(reply.response)
+            self._deliver(lambda: waiting.answered(reply.response))
 
     def _append(self, effect: Append) -> None:
         (record,) = effect.records
@@ -168,13 +168,13 @@ class ClassicGroupWorld:
         self._deliver(lambda: self._arrive(Waiting(client, answered), request))
         if self.faults and self.random.random() < 0.1:
             late = self.random.randint(10, self.random.choice((200, 2_000, 20_000)))
-            self.after(late, lambda: self._arrive(Waiting(client, lambda answer: None), request))
+            self.after(late, lambda: self._arrive(Waiting(client, lambda response: None), request))
 
     def _arrive(self, waiting: Waiting, request: Any) -> None:
         if isinstance(request, HeartbeatRequest):
-            answer = self.group.classic_heartbeat(request, self.now)
-            self.oracles.alive(request, answer)
-            self._deliver(lambda: waiting.answered(answer))
+            response = self.group.classic_heartbeat(request, self.now)
+            self.oracles.alive(request, response)
+            self._deliver(lambda: waiting.answered(response))
             return
         ticket = Ticket(next(self._tickets))
         self._waiting[ticket] = waiting

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from klamm.broker.groups.group_request import (
     HeartbeatRequest,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     LeaveRequest,
     LeavingMember,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
 )
 from klamm.proto.errors import ErrorCode
 
@@ -62,7 +62,7 @@ class Client:
     def leave(self) -> None:
         """Leaves the group, and stays away or returns at once."""
         leaving = LeavingMember(self._member_id, self.instance_id)
-        self.world.send(self.name, LeaveRequest("g", (leaving,)), lambda answer: None)
+        self.world.send(self.name, LeaveRequest("g", (leaving,)), lambda response: None)
         self._life += 1
         self.running = False
         self.owned_generation = None
@@ -99,26 +99,26 @@ class Client:
         )
         self._ask(request, self._joined, self._join)
 
-    def _joined(self, answer: JoinAnswer) -> None:
-        if answer.error is ErrorCode.MEMBER_ID_REQUIRED:
-            self._member_id = answer.member_id
+    def _joined(self, response: JoinResult) -> None:
+        if response.error is ErrorCode.MEMBER_ID_REQUIRED:
+            self._member_id = response.member_id
             self._join()
-        elif answer.error is not _NONE:
-            self._recover(answer.error)
+        elif response.error is not _NONE:
+            self._recover(response.error)
         else:
-            self._member_id, self._generation = answer.member_id, answer.generation_id
-            leads = answer.leader == answer.member_id and not answer.skip_assignment
-            self._sync(answer, self._assignments(answer) if leads else {})
+            self._member_id, self._generation = response.member_id, response.generation_id
+            leads = response.leader == response.member_id and not response.skip_assignment
+            self._sync(response, self._assignments(response) if leads else {})
 
-    def _assignments(self, answer: JoinAnswer) -> dict[str, bytes]:
+    def _assignments(self, response: JoinResult) -> dict[str, bytes]:
         """Assigns the partitions round-robin. Each part names the decision that it belongs to."""
-        members = [member.member_id for member in answer.members]
+        members = [member.member_id for member in response.members]
         self.world.random.shuffle(members)
-        decision = f"{answer.generation_id}:{answer.leader}:{self.world.random.getrandbits(32)}"
+        decision = f"{response.generation_id}:{response.leader}:{self.world.random.getrandbits(32)}"
         parts = {member: range(PARTITIONS)[place :: len(members)] for place, member in enumerate(members)}
         return {m: f"{decision}:{','.join(map(str, part))}".encode() for m, part in parts.items()}
 
-    def _sync(self, joined: JoinAnswer, assignments: dict[str, bytes]) -> None:
+    def _sync(self, joined: JoinResult, assignments: dict[str, bytes]) -> None:
         request = SyncRequest(
             group_id="g",
             generation_id=joined.generation_id,
@@ -130,12 +130,12 @@ class Client:
         )
         self._ask(request, self._synced, self._join)
 
-    def _synced(self, answer: SyncAnswer) -> None:
-        if answer.error is not _NONE:
-            self._recover(answer.error)
+    def _synced(self, response: SyncResult) -> None:
+        if response.error is not _NONE:
+            self._recover(response.error)
             return
         self.owned_generation = self._generation
-        self.world.oracles.owns(self.instance_id or self._member_id, self._generation, answer.assignment)
+        self.world.oracles.owns(self.instance_id or self._member_id, self._generation, response.assignment)
         self._later(HEARTBEAT_MS, self._heartbeat)
 
     def _heartbeat(self) -> None:
@@ -176,15 +176,15 @@ class Client:
         self._attempt += 1
         current = self._is_current()
 
-        def on_answer(answer: Any) -> None:
+        def on_response(response: Any) -> None:
             if current():
                 self._attempt += 1
-                answered(answer)
+                answered(response)
 
         def on_time_out() -> None:
             if current():
                 self.world.disconnect(self.name)
                 retry()
 
-        self.world.send(self.name, request, on_answer)
+        self.world.send(self.name, request, on_response)
         self.world.after(REQUEST_TIMEOUT_MS, on_time_out)

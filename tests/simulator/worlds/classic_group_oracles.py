@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from klamm.broker.groups.group_request import GroupState, HeartbeatRequest, JoinAnswer, SyncAnswer
+from klamm.broker.groups.group_request import GroupState, HeartbeatRequest, JoinResult, SyncResult
 from klamm.broker.groups.records import GroupMetadata, group_metadata_record
 from klamm.proto.errors import ErrorCode
 
@@ -38,15 +38,15 @@ class Oracles:
         assert generation >= self._generation, (generation, self._generation)
         self._generation = generation
 
-    def answered(self, answer: Any) -> None:
+    def answered(self, response: Any) -> None:
         """Answers contain only assignments that the committed log has."""
-        if isinstance(answer, JoinAnswer) and answer.error is ErrorCode.NONE:
-            assert answer.generation_id == self._world.group.generation_id
-            assert answer.leader
+        if isinstance(response, JoinResult) and response.error is ErrorCode.NONE:
+            assert response.generation_id == self._world.group.generation_id
+            assert response.leader
             if self._world.group.state is GroupState.STABLE:
                 record = self._world.log[: self._world.committed_end][-1]
-                assert answer.member_id in [member.member_id for member in record.members], "not in the log yet"
-        if isinstance(answer, SyncAnswer) and answer.error is ErrorCode.NONE and answer.assignment:
+                assert response.member_id in [member.member_id for member in record.members], "not in the log yet"
+        if isinstance(response, SyncResult) and response.error is ErrorCode.NONE and response.assignment:
             generation, committed = self._world.group.generation_id, self._world.log[: self._world.committed_end]
             parts = [
                 member.assignment
@@ -54,10 +54,10 @@ class Oracles:
                 if record.generation == generation
                 for member in record.members
             ]
-            assert answer.assignment in parts, (answer, generation)
+            assert response.assignment in parts, (response, generation)
 
-    def alive(self, request: HeartbeatRequest, answer: ErrorCode) -> None:
-        if answer is ErrorCode.NONE:
+    def alive(self, request: HeartbeatRequest, response: ErrorCode) -> None:
+        if response is ErrorCode.NONE:
             assert request.generation_id == self._world.group.generation_id
 
     def owns(self, owner: str, generation: int, assignment: bytes) -> None:

@@ -13,8 +13,8 @@ from uuid import UUID
 from harness.consumer_groups import FakeTopics, GroupUnderTest, heartbeat_request
 from klamm.broker.coordination.effects import Append, Effects, Reply, StateRecord, Ticket, Token
 from klamm.broker.groups.group_request import (
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     OffsetCommitRequest,
     OffsetToCommit,
 )
@@ -61,22 +61,22 @@ class Consumer:
             request = replace(request, owned_partitions={one: tuple(by_topic[one]) for one in by_topic})
         return request
 
-    def take(self, request: ConsumerGroupHeartbeatRequest, answer: ConsumerGroupHeartbeatAnswer) -> None:
-        if answer.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND):
+    def take(self, request: ConsumerGroupHeartbeatRequest, response: ConsumerGroupHeartbeatResult) -> None:
+        if response.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND):
             self.epoch, self.says_all, self.owned, self.told, self.reported = 0, True, frozenset(), frozenset(), None
             return
-        if answer.error is not ErrorCode.NONE:
+        if response.error is not ErrorCode.NONE:
             self.says_all = True
             return
-        assert answer.member_id == self.member_id
-        self.epoch = answer.member_epoch
+        assert response.member_id == self.member_id
+        self.epoch = response.member_epoch
         self.says_all = False
         if request.owned_partitions is not None:
             self.reported = frozenset(
                 (one, number) for one, all_ in request.owned_partitions.items() for number in all_
             )
-        if answer.assignment is not None:
-            self.told = frozenset((one, number) for one, all_ in answer.assignment.items() for number in all_)
+        if response.assignment is not None:
+            self.told = frozenset((one, number) for one, all_ in response.assignment.items() for number in all_)
 
     def work(self) -> None:
         """One step of the reconciliation: partitions are revoked first, in the application's callback.
@@ -106,7 +106,7 @@ class ConsumerGroupWorld:
         self.log: list[StateRecord] = []
         self.committed = 0  # records that every replica has
         self.on_their_way: list[tuple[Token, int]] = []  # appends in flight, with the log end after each
-        self.answers: dict[int, ConsumerGroupHeartbeatAnswer] = {}
+        self.responses: dict[int, ConsumerGroupHeartbeatResult] = {}
         self.ids = 0
         self.connections = 0
         self.now_ms = 0
@@ -116,7 +116,7 @@ class ConsumerGroupWorld:
     def carry_out(self, effects: Effects) -> None:
         for effect in effects:
             if isinstance(effect, Reply):
-                self.answers[effect.ticket] = effect.answer
+                self.responses[effect.ticket] = effect.response
             elif isinstance(effect, Append):
                 if self.faults and self.random.random() < 0.02:
                     self.carry_out(self.test.group.failed(effect.token, ErrorCode.NOT_ENOUGH_REPLICAS, self.now_ms))
@@ -139,7 +139,7 @@ class ConsumerGroupWorld:
         self.on_their_way.clear()
         self.test.reload(self.log)
         for consumer in self.consumers:
-            if consumer.asked is not None and consumer.asked[0] not in self.answers:
+            if consumer.asked is not None and consumer.asked[0] not in self.responses:
                 consumer.asked, consumer.says_all = None, True  # NOT_COORDINATOR, or a closed connection
 
     # --- the consumers ---
@@ -164,13 +164,13 @@ class ConsumerGroupWorld:
             return
         if consumer.asked is not None:
             ticket, request = consumer.asked
-            answer = self.answers.pop(ticket, None)
-            if answer is not None:
+            response = self.responses.pop(ticket, None)
+            if response is not None:
                 consumer.asked = None
                 if self.faults and self.random.random() < 0.08:
                     consumer.says_all = True  # the answer was lost
                 else:
-                    consumer.take(request, answer)
+                    consumer.take(request, response)
                     if consumer.leaving is not None:
                         self.consumers.remove(consumer)
             elif self.random.random() < 0.05:

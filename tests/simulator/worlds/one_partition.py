@@ -26,7 +26,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
-from klamm.broker.replication.rules.isr import IsrAnswer, IsrProposal
+from klamm.broker.replication.rules.isr import IsrProposal, IsrResult
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
@@ -229,7 +229,7 @@ class History:
             image, is_busy = self._image, False
             for broker in self._brokers.values():
                 self._tell(broker)
-                while self._answer(broker):
+                while self._response(broker):
                     is_busy = True
             for broker in self._brokers.values():
                 is_busy |= self._copy(broker, 300, hold=False)
@@ -265,7 +265,7 @@ class History:
             for each in self._brokers.values():
                 if one % 4 == 0 or each is broker:
                     self._copy(each, 300, hold=False)
-                    self._answer(self._leader() or broker)
+                    self._response(self._leader() or broker)
 
     def _held(self, broker: Broker, *_: int) -> None:
         """Delivers answers that were in flight."""
@@ -278,7 +278,7 @@ class History:
         self._tell(broker)
 
     def _alter(self, broker: Broker, *_: int) -> None:
-        self._answer(broker)
+        self._response(broker)
 
     def _tick(self, _: Broker | None, one: int, __: int = 0) -> None:
         self.clock.advance((10, 600, 11_000)[one % 3])
@@ -424,7 +424,7 @@ class History:
         if has_news and partition.leader is not None:
             partition.leader.carry_out(partition.leader.state.brokers_changed(self.clock.monotonic_ms()))
 
-    def _answer(self, broker: Broker) -> bool:
+    def _response(self, broker: Broker) -> bool:
         """The controllers decide on the next ISR change that this leader requests; False if it requests none."""
         if not broker.proposals:
             return False
@@ -433,18 +433,18 @@ class History:
             return False
         members = dict(proposal.broker_epochs)
         if proposal.leader_epoch < self._image.leader_epoch:
-            answer = IsrAnswer(ErrorCode.FENCED_LEADER_EPOCH)
+            response = IsrResult(ErrorCode.FENCED_LEADER_EPOCH)
         elif proposal.partition_epoch < self._image.partition_epoch:
-            answer = IsrAnswer(ErrorCode.INVALID_UPDATE_VERSION)
+            response = IsrResult(ErrorCode.INVALID_UPDATE_VERSION)
         elif any(epoch not in (None, self._active.get(member, -1)) for member, epoch in members.items()) or not (
             members.keys() <= self._active.keys()
         ):
-            answer = IsrAnswer(ErrorCode.INELIGIBLE_REPLICA)
+            response = IsrResult(ErrorCode.INELIGIBLE_REPLICA)
         else:
             self._change(isr=tuple(sorted(proposal.isr)), leader_recovery_state=LeaderRecoveryState.RECOVERED)
             new = self._image
-            answer = IsrAnswer(ErrorCode.NONE, new.leader_epoch, new.partition_epoch, frozenset(new.isr))
-        effects, _ = leader.state.alter_partition_answered(proposal, answer, self.clock.monotonic_ms())
+            response = IsrResult(ErrorCode.NONE, new.leader_epoch, new.partition_epoch, frozenset(new.isr))
+        effects, _ = leader.state.alter_partition_answered(proposal, response, self.clock.monotonic_ms())
         leader.carry_out(effects)
         return True
 

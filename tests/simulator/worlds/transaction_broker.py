@@ -74,10 +74,10 @@ class SimulatedPeers:
         self, broker_id: BrokerId, timeout_ms: int, work: Callable[[Any], Awaitable[A]], late: float = 0.0
     ) -> A:
         world, own = self._broker.world, self._broker
-        answer = await world.call(own.broker_id, broker_id, work, min(timeout_ms / 1000, world.patience_s), late)
-        if answer is None:
+        response = await world.call(own.broker_id, broker_id, work, min(timeout_ms / 1000, world.patience_s), late)
+        if response is None:
             raise NetworkError(f"broker {broker_id} does not answer")
-        return answer
+        return response
 
 
 class TransactionBroker(SimulatedBroker):

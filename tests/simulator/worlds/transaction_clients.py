@@ -106,12 +106,12 @@ class Copier:
         if self._producer_id is None:
             self._generation, self._is_alone = self.world.takes_over(self.transactional_id)
         request = InitProducerIdRequest(self.transactional_id, self.timeout_ms, self._producer_id, self._epoch)
-        answer = await self._coordinator(
+        response = await self._coordinator(
             lambda it: it.transactions.init_producer_id(replace(request, connection=it.asked_over))
         )
-        if answer.error is not ErrorCode.NONE:
-            raise Deposed(f"InitProducerId: {answer.error.name}")
-        self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
+        if response.error is not ErrorCode.NONE:
+            raise Deposed(f"InitProducerId: {response.error.name}")
+        self._producer_id, self._epoch = response.producer_id, response.producer_epoch
         self._tell(begins=True)
         self._joined.clear()
         self._sequences.clear()
@@ -192,17 +192,17 @@ class Copier:
         self.world.ledger.asks(transaction, commits=commits)
         self.world.note(f"{self} ends {transaction.name}: {'commit' if commits else 'abort'}")
         request = EndTransactionRequest(self.transactional_id, *self._known, commits, self.version)
-        answer = await self._coordinator(lambda it: it.transactions.end(replace(request, connection=it.asked_over)))
-        if answer.error is not ErrorCode.NONE:
-            raise Deposed(f"EndTxn: {answer.error.name}")
+        response = await self._coordinator(lambda it: it.transactions.end(replace(request, connection=it.asked_over)))
+        if response.error is not ErrorCode.NONE:
+            raise Deposed(f"EndTxn: {response.error.name}")
         transaction.told = commits
         self._joined.clear()
         if self.version == 1 and self._is_overdue():
             self._is_alone = False  # the coordinator has raised the epoch, which this protocol cannot tell
         if self.version == 2:
-            if answer.producer_epoch != self._epoch or answer.producer_id != self._producer_id:
+            if response.producer_epoch != self._epoch or response.producer_id != self._producer_id:
                 self._sequences.clear()
-            self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
+            self._producer_id, self._epoch = response.producer_id, response.producer_epoch
             self._tell(begins=False)
 
     # --- requests --------------------------------------------------------------------------------------------
@@ -221,11 +221,11 @@ class Copier:
         request = OffsetFetchRequest(self.group, ((SOURCE, 0),), require_stable=True)
 
         async def fetch(broker: TransactionBroker) -> Any:
-            answer = await broker.groups.fetch_offsets(request)
-            return answer.error or answer.offsets[0].error or answer
+            response = await broker.groups.fetch_offsets(request)
+            return response.error or response.offsets[0].error or response
 
-        answer = await self._until_decided(Place(OFFSETS_TOPIC, 0), fetch)
-        offset = answer.offsets[0].offset
+        response = await self._until_decided(Place(OFFSETS_TOPIC, 0), fetch)
+        offset = response.offsets[0].offset
         return 0 if offset is None else int(offset)
 
     async def _add(self, what: Place | str, work: Callable[[TransactionBroker], Awaitable[Any]]) -> None:
@@ -242,18 +242,18 @@ class Copier:
     async def _coordinator(self, work: Callable[[TransactionBroker], Awaitable[A]]) -> A:
         """Asks the transaction coordinator until its answer is final."""
         place = self.world.state_of(self.transactional_id)
-        answer: A = await self._until_decided(place, work)
-        return answer
+        response: A = await self._until_decided(place, work)
+        return response
 
     async def _write_at(self, place: Place, work: Callable[[Any], Awaitable[A]], *, attempts: int) -> A:
         """Asks the leader of a partition to write something in the transaction."""
-        answer: A = await self._until_decided(place, work, attempts)
-        error = error_of(answer)
+        response: A = await self._until_decided(place, work, attempts)
+        error = error_of(response)
         if error in _ABORTABLE:
             raise Abandoned(error.name)
         if error is not ErrorCode.NONE:
             raise Deposed(f"writing to {place}: {error.name}")
-        return answer
+        return response
 
     async def _until_decided(
         self,
@@ -265,17 +265,17 @@ class Copier:
         while True:
             await self._pause(0.002)
             leader = self.world.leader_of(place)
-            answer = None
+            response = None
             if leader is not None:
-                answer = await self.world.call(self.connection, leader, work, self.world.patience_s)
-            self.world.note(f"{self} at {leader} {place.topic}-{place.partition}: {answer}")
-            if answer is None:
+                response = await self.world.call(self.connection, leader, work, self.world.patience_s)
+            self.world.note(f"{self} at {leader} {place.topic}-{place.partition}: {response}")
+            if response is None:
                 self.connection = self.world.new_connection()
-            elif not error_of(answer).retriable:
-                return answer
+            elif not error_of(response).retriable:
+                return response
             attempts = None if attempts is None else attempts - 1
             if attempts == 0:
-                raise Abandoned("no answer" if answer is None else error_of(answer).name)
+                raise Abandoned("no answer" if response is None else error_of(response).name)
             await asyncio.sleep(0.02)
 
     async def _pause(self, most_s: float) -> None:
@@ -295,12 +295,12 @@ class Copier:
         return transaction is not None and self.world.loop.time() - transaction.began_s > 0.9 * self.timeout_ms / 1000
 
 
-def error_of(answer: Any) -> ErrorCode:
+def error_of(response: Any) -> ErrorCode:
     """The first error in an answer of any kind."""
-    if isinstance(answer, ErrorCode):
-        return answer
-    if (error := getattr(answer, "error", ErrorCode.NONE)) is not ErrorCode.NONE:
+    if isinstance(response, ErrorCode):
+        return response
+    if (error := getattr(response, "error", ErrorCode.NONE)) is not ErrorCode.NONE:
         return ErrorCode(error)
-    errors = answer if isinstance(answer, (list, tuple)) and not hasattr(answer, "_fields") else ()
-    errors = getattr(answer, "errors", errors)
+    errors = response if isinstance(response, (list, tuple)) and not hasattr(response, "_fields") else ()
+    errors = getattr(response, "errors", errors)
     return next((ErrorCode(each) for each in errors if each is not ErrorCode.NONE), ErrorCode.NONE)

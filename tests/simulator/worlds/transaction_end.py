@@ -121,10 +121,10 @@ async def _check_groups(
                 written.setdefault(name.partition("#")[0], []).append(int(number))
     for transactional_id in sorted(world.ids):
         group = f"group-{transactional_id}"
-        answer: Any = await _ask_groups(world, OffsetFetchRequest(group, ((SOURCE, 0),), require_stable=True))
-        offset = answer.offsets[0]
-        if answer.error is not ErrorCode.NONE or offset.error is not ErrorCode.NONE:
-            world.report("T32", f"the offset of {group} cannot be read: {answer}")
+        response: Any = await _ask_groups(world, OffsetFetchRequest(group, ((SOURCE, 0),), require_stable=True))
+        offset = response.offsets[0]
+        if response.error is not ErrorCode.NONE or offset.error is not ErrorCode.NONE:
+            world.report("T32", f"the offset of {group} cannot be read: {response}")
             continue
         current = 0 if offset.offset is None else int(offset.offset)
         if current != expected.get(group, 0):

@@ -50,7 +50,7 @@ class ModelTransaction:
         self.is_ending = False
         self.decisions: dict[int, bool] = {}  # by epoch: True if it was committed
 
-    def answer(self, question: MembershipQuestion) -> list[ErrorCode]:
+    def response(self, question: MembershipQuestion) -> list[ErrorCode]:
         """The decision about a question, at this moment."""
         if question.producer_epoch != self.epoch:
             return [ErrorCode.INVALID_PRODUCER_EPOCH] * len(question.partitions)
@@ -80,9 +80,9 @@ class ModelCoordinator:
             if transaction.is_ending and question.producer_epoch >= transaction.epoch:
                 await asyncio.sleep(_BUSY_S / 10)
         lost = [ErrorCode.NOT_ENOUGH_REPLICAS] * len(question.partitions)
-        answer = lost if self.random.random() < self.loss else transaction.answer(question)
+        response = lost if self.random.random() < self.loss else transaction.response(question)
         await asyncio.sleep(self.random.choice(self.delays_s))
-        return lost if self.random.random() < self.loss else answer
+        return lost if self.random.random() < self.loss else response
 
 
 class TransactionWorld(ReplicaWorld):
@@ -313,7 +313,7 @@ class TransactionRun(Run):
             request = PartitionFetch(TOPIC, None, number, None, offset, size)
             fetch = Fetch([request], 200, 1, 1 << 20, read_committed=True, from_any_replica=True)
             [outcome] = outcomes = manager.reader.read(fetch)
-            news = manager.reader.wait_for_news(fetch, outcomes)
+            news = manager.reader.wait_for_records(fetch, outcomes)
             if news is not None:
                 await news
                 [outcome] = manager.reader.read(fetch)

@@ -150,12 +150,12 @@ class TransactionWorld(ReplicaWorld):
             return None
         broker.asked_over = self._connection(source)
         try:
-            answer = await work(broker)
+            response = await work(broker)
         except Exception:
             if broker.process != process:
                 return None  # nobody hears what a dead process did
             raise
-        return answer if broker.process == process else None
+        return response if broker.process == process else None
 
     def new_connection(self) -> int:
         """The number of a new connection of a client. Brokers' ids are lower."""

@@ -48,9 +48,9 @@ class FakeBroker:
                 return
             with connection, connection.makefile("rb") as stream:
                 (size,) = struct.unpack(">i", stream.read(4))
-                connection.sendall(self._answer(bytearray(stream.read(size))))
+                connection.sendall(self._response(bytearray(stream.read(size))))
 
-    def _answer(self, frame: bytearray) -> bytes:
+    def _response(self, frame: bytearray) -> bytes:
         key, version, correlation_id, name_size = struct.unpack_from(">hhih", frame)
         assert (key, version) == (KEYS["produce"], acks_everywhere.VERSION)
         request = read_request(frame, 10 + name_size + 1, version)  # Klamm's own reader, with its limits
@@ -61,8 +61,8 @@ class FakeBroker:
         errors = {partition: self._errors_of(partition) for partition in asked}
         if None in errors.values():
             return struct.pack(">ii", 100, correlation_id)
-        answer = struct.pack(">iB", correlation_id, 0) + encode(_response(request, errors))
-        return struct.pack(">i", len(answer)) + answer
+        response = struct.pack(">iB", correlation_id, 0) + encode(_response(request, errors))
+        return struct.pack(">i", len(response)) + response
 
 
 def _response(request: Request, errors: dict[Partition, int | None]) -> Any:
@@ -99,8 +99,8 @@ Metadata = dict[Partition, int] | None
 def say(monkeypatch: pytest.MonkeyPatch) -> Callable[[Sequence[Metadata]], None]:
     """Sets what the metadata are, one after the other; the last of them stays."""
 
-    def set_answers(answers: Sequence[Metadata]) -> None:
-        left = list(answers)
+    def set_responses(responses: Sequence[Metadata]) -> None:
+        left = list(responses)
 
         def list_topics(timeout: float) -> Any:
             leaders = left.pop(0) if len(left) > 1 else left[0]
@@ -114,7 +114,7 @@ def say(monkeypatch: pytest.MonkeyPatch) -> Callable[[Sequence[Metadata]], None]
 
         monkeypatch.setattr(loads, "admin", lambda _: SimpleNamespace(list_topics=list_topics))
 
-    return set_answers
+    return set_responses
 
 
 Say = Callable[[Sequence[Metadata]], None]

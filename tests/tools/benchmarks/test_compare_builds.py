@@ -157,7 +157,7 @@ def test_requests_are_answered_one_by_one(capsys: pytest.CaptureFixture[str]) ->
                 raise KeyError(node)
 
     requests = io.StringIO('["servers"]\n["kill", 1]\n["kill", 2]\n["servers"]\n')
-    klamm_cluster.answer(Cluster(), requests)  # type: ignore[arg-type]
+    klamm_cluster.serve_requests(Cluster(), requests)  # type: ignore[arg-type]
     served, failed = {"result": "nowhere:1"}, {"error": "KeyError: 2"}
     assert [json.loads(line) for line in capsys.readouterr().out.splitlines()] == [
         served, {"result": None}, failed, served

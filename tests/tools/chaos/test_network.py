@@ -46,7 +46,7 @@ def network() -> Iterator[NamespaceNetwork]:
     made.close()
 
 
-def _answer(network: NamespaceNetwork, asker: str, timeout_s: float) -> str:
+def _response(network: NamespaceNetwork, asker: str, timeout_s: float) -> str:
     command = network.command(asker, [*_PYTHON, _ASK, network.address("a"), str(timeout_s)])
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
@@ -56,13 +56,13 @@ def test_a_cut_is_one_way_and_heals(network: NamespaceNetwork) -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE) as echo:
         try:
             assert echo.stdout is not None and echo.stdout.readline() == b"ready\n"
-            assert _answer(network, "b", 10) == "?"
+            assert _response(network, "b", 10) == "?"
             for way in (Way("b", "a"), Way("a", "b")):  # the question is lost, the answer is lost
                 network.set_cuts(frozenset({way}))
-                assert _answer(network, "b", 0.1) == "silence"
-                assert _answer(network, "c", 10) == "?", "others are not concerned"
+                assert _response(network, "b", 0.1) == "silence"
+                assert _response(network, "c", 10) == "?", "others are not concerned"
             network.set_cuts(frozenset())
-            assert _answer(network, "b", 10) == "?"
+            assert _response(network, "b", 10) == "?"
         finally:
             echo.kill()
 

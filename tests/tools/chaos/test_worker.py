@@ -72,8 +72,8 @@ class FakeClient:
 
     def _tell(self) -> None:
         if not self.mute:
-            for sending, index, answer in self._late:
-                sending.answer(index, replace(answer, ended_ns=time.monotonic_ns()))
+            for sending, index, response in self._late:
+                sending.respond(index, replace(response, ended_ns=time.monotonic_ns()))
             self._late = []
 
     def assign(self, positions: Mapping[Spot, int]) -> None:

@@ -15,7 +15,7 @@ from kafka.coordinator.consumer import ConsumerCoordinator  # type: ignore[impor
 from kafka.errors import KafkaTimeoutError  # type: ignore[import-untyped]
 
 
-class LateAnswer:
+class LateResponse:
     """An OffsetFetch under way."""
 
     def __init__(self) -> None:
@@ -33,14 +33,14 @@ class Requests:
     """Stands for the connection: notes what is asked, and answers when it is told to."""
 
     def __init__(self) -> None:
-        self.asked: list[LateAnswer] = []
+        self.asked: list[LateResponse] = []
 
-    def call_soon(self, _: Any, __: Any) -> LateAnswer:
-        self.asked.append(LateAnswer())
+    def call_soon(self, _: Any, __: Any) -> LateResponse:
+        self.asked.append(LateResponse())
         return self.asked[-1]
 
-    async def wait_for(self, answer: LateAnswer, _: float) -> None:
-        if not answer.is_done:
+    async def wait_for(self, response: LateResponse, _: float) -> None:
+        if not response.is_done:
             raise KafkaTimeoutError
 
     async def sleep(self, _: float) -> None:
@@ -81,12 +81,12 @@ def test_an_old_answer_counts_for_a_later_assignment_unless_it_is_forgotten(forg
 class Joins(Requests):
     """Joins that the broker answers between two polls, and during a poll that waits."""
 
-    def call_soon(self, join: Any, *_: Any) -> LateAnswer:
+    def call_soon(self, join: Any, *_: Any) -> LateResponse:
         return super().call_soon(join, None)
 
-    async def wait_for(self, answer: LateAnswer, timeout_ms: float) -> None:
-        answer.is_done = answer.is_done or timeout_ms > 0
-        await super().wait_for(answer, timeout_ms)
+    async def wait_for(self, response: LateResponse, timeout_ms: float) -> None:
+        response.is_done = response.is_done or timeout_ms > 0
+        await super().wait_for(response, timeout_ms)
 
 
 @pytest.mark.parametrize(("timeout_ms", "joins"), [(0, 5), (10_000, 2)])

@@ -48,7 +48,7 @@ def test_a_mutant_changes_the_running_code_while_it_is_planted_and_leaves_it_as_
 
 
 class _Ground:
-    def answer(self) -> int:
+    def response(self) -> int:
         """It has a docstring of
         two lines."""
         return self.__half() * 2
@@ -58,7 +58,7 @@ class _Ground:
 
     @property
     def twice(self) -> int:
-        return 2 * self.answer()
+        return 2 * self.response()
 
     @staticmethod
     def word() -> str:
@@ -67,7 +67,7 @@ class _Ground:
 
 def test_a_rewrite_says_so_when_its_words_are_not_there_once() -> None:
     with pytest.raises(ValueError, match="is there 0 times"):
-        rewrite(_Ground, "answer", ("* 3", "* 4")).made()
+        rewrite(_Ground, "response", ("* 3", "* 4")).made()
     with pytest.raises(ValueError, match="is there 2 times"):
         rewrite(_Ground, "word", ("yes", "no")).made()
 
@@ -107,10 +107,10 @@ def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:
 
 def test_methods_properties_and_static_methods_are_rewritten() -> None:
     changes = (
-        rewrite(_Ground, "answer", ("* 2", "* 3")),
+        rewrite(_Ground, "response", ("* 2", "* 3")),
         rewrite(_Ground, "twice", ("2 * ", "1 * ")),
         rewrite(_Ground, "word", ("yes yes", "no")),
     )
     with Mutant("wrong", "does wrong", "what is right", (1,), changes).planted():
-        assert (_Ground().answer(), _Ground().twice, _Ground.word()) == (63, 63, "no")
-    assert (_Ground().answer(), _Ground().twice, _Ground.word()) == (42, 84, "yes yes")
+        assert (_Ground().response(), _Ground().twice, _Ground.word()) == (63, 63, "no")
+    assert (_Ground().response(), _Ground().twice, _Ground.word()) == (42, 84, "yes yes")

@@ -97,10 +97,10 @@ def test_rule_25_a_vote_is_given_once_in_a_term() -> None:
 def test_rule_9_an_answer_is_given_where_its_command_was_applied() -> None:
     quorum = Quorum()
     quorum.oracle.applied(1, b"one")
-    quorum.oracle.answers(1, b"one", "create_topics")
+    quorum.oracle.responds(1, b"one", "create_topics")
     assert not quorum.rules
-    quorum.oracle.answers(2, b"one", "create_topics")
-    quorum.oracle.answers(1, b"other", "create_topics")
+    quorum.oracle.responds(2, b"one", "create_topics")
+    quorum.oracle.responds(1, b"other", "create_topics")
     assert quorum.rules == [9, 9]
 
 
@@ -109,5 +109,5 @@ def test_rule_11_an_answer_of_an_earlier_term_counts_for_nothing(
     answered_in: int, changed: bool, rules: list[int]
 ) -> None:
     quorum = Quorum()
-    quorum.oracle.took_answer(1, 3, answered_in, changed=changed)
+    quorum.oracle.took_response(1, 3, answered_in, changed=changed)
     assert quorum.rules == rules

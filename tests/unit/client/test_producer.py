@@ -610,8 +610,8 @@ def test_a_topic_that_is_made_again_while_a_record_is_sent_harms_nobody(monkeypa
 
         def meanwhile(headers: object) -> list[tuple[str, bytes | None]]:
             monkeypatch.undo()
-            for answer in (deleted, made_again):
-                core.cluster.cache.update(answer, asked=["orders"])
+            for response in (deleted, made_again):
+                core.cluster.cache.update(response, asked=["orders"])
                 core._forget_deleted()
             others.append(core.try_send("orders", b"0", None, None, None, None))
             return []

@@ -69,14 +69,14 @@ def test_arguments_may_come_from_a_file(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     ["", "r=other,s=c2FsdA==,i=4096", "r={},s=!,i=4096", "r={},s=c2FsdA==,i=4095", "r={},s=c2FsdA==,i=99999999"],
 )
-def test_a_stranger_in_place_of_the_broker_learns_nothing(answer: str) -> None:
+def test_a_stranger_in_place_of_the_broker_learns_nothing(response: str) -> None:
     login = ScramLogin("SCRAM-SHA-256", "ann", "hidden")
     nonce = login.first().decode().partition("r=")[2] + "x"
     with pytest.raises(SaslAuthenticationFailedError, match="invalid answer"):
-        login.last(answer.format(nonce).encode())
+        login.last(response.format(nonce).encode())
 
 
 def test_a_broker_that_does_not_know_the_user_is_noticed() -> None:

@@ -447,13 +447,13 @@ def silent(world: World, producer: AsyncProducer, call: str = "end", *, is_carri
     transactions, requests = world.transactions, count(1)
     carry_out = getattr(transactions, call)
 
-    def lose_answer(request: Any) -> Any:
+    def lose_response(request: Any) -> Any:
         kind = type(carry_out(request)) if is_carried_out else pb.EndTransactionResponse
         if next(requests) % 2 == 0:
             lose_patience(producer)
         return kind(error_code=ErrorCode.REQUEST_TIMED_OUT)
 
-    setattr(transactions, call, lose_answer)
+    setattr(transactions, call, lose_response)
     try:
         yield
     finally:

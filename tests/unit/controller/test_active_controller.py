@@ -113,8 +113,8 @@ def test_rule_11_a_command_of_an_epoch_that_is_over_is_refused() -> None:
         late.controller_epoch = 1
         node.raft.lead()  # term 2
         await until(lambda: node.machine.image.controller_epoch == 2)
-        answer = node.machine.apply(late.SerializeToString(), 99, 2)
-        assert b"is over" in answer
+        response = node.machine.apply(late.SerializeToString(), 99, 2)
+        assert b"is over" in response
         assert not node.machine.image.brokers
 
     run(test)
@@ -337,7 +337,7 @@ def test_a_live_holder_of_the_id_is_named_by_its_session() -> None:
         epoch = (await node.submit(register_command())).register_broker.broker_epoch
         stream = node.sessions.open()
         reading = asyncio.ensure_future(node.sessions.read(stream, _one(epoch)))
-        assert await stream.next_answer() is not None
+        assert await stream.next_response() is not None
         other = register_command(incarnation=b"j" * 16, request=b"s" * 16)
         assert (await node.submit(other)).error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION
         reading.cancel()

@@ -24,7 +24,7 @@ def says(*participants: int, quorum_id: str = "q", voters: Sequence[int] = ()) -
 
 
 @pytest.mark.parametrize(
-    ("answers", "reason"),
+    ("responses", "reason"),
     [
         # the first start, in any order
         ([None, None], None),
@@ -46,9 +46,9 @@ def says(*participants: int, quorum_id: str = "q", voters: Sequence[int] = ()) -
         ([says(1, quorum_id="other"), None], "belongs to the quorum 'other', not to 'q'; correct controller.quorum"),
     ],
 )
-def test_what_the_others_say(answers: Sequence[DescribeQuorumResponse | None], reason: str | None) -> None:
-    others = [NodeId(number) for number in (1, 2, 4, 5)][: len(answers)]
-    found = why_not_new(NodeId(3), dict(zip(others, answers, strict=True)), "q")
+def test_what_the_others_say(responses: Sequence[DescribeQuorumResponse | None], reason: str | None) -> None:
+    others = [NodeId(number) for number in (1, 2, 4, 5)][: len(responses)]
+    found = why_not_new(NodeId(3), dict(zip(others, responses, strict=True)), "q")
     assert found is None if reason is None else re.search(reason, found or "")
 
 
@@ -79,8 +79,8 @@ def test_it_asks_again_while_the_others_form_the_quorum(
     left = {1: list(of_first), 2: list(of_second)}
 
     async def ask(address: Address, _: object) -> DescribeQuorumResponse | None:
-        answers = left[address.port]
-        return answers.pop(0) if len(answers) > 1 else answers[0]
+        responses = left[address.port]
+        return responses.pop(0) if len(responses) > 1 else responses[0]
 
     monkeypatch.setattr(first_start, "ask", ask)
     monkeypatch.setattr(first_start, "PAUSE_SECONDS", 0)

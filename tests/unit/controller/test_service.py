@@ -142,19 +142,19 @@ def _with(node: OneController, records, end_offset):  # type: ignore[no-untyped-
 
 def test_the_quorum_is_described() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
-        answer = await stub.DescribeQuorum(DescribeQuorumRequest())
-        assert (answer.controller_id, answer.active_controller_id, answer.controller_epoch) == (0, 0, 1)
-        assert answer.ready
-        assert answer.voter
-        assert answer.metadata_end_offset == 2
-        assert answer.cluster_id == node.machine.image.cluster_id
-        own, other = answer.nodes
+        response = await stub.DescribeQuorum(DescribeQuorumRequest())
+        assert (response.controller_id, response.active_controller_id, response.controller_epoch) == (0, 0, 1)
+        assert response.ready
+        assert response.voter
+        assert response.metadata_end_offset == 2
+        assert response.cluster_id == node.machine.image.cluster_id
+        own, other = response.nodes
         assert (own.reachable, own.lag, own.is_leader) == (True, 0, True)
         assert (other.reachable, other.lag, other.is_leader) == (False, 3, False)
         node.raft.follow(1)
-        answer = await stub.DescribeQuorum(DescribeQuorumRequest())
-        assert (answer.active_controller_id, answer.ready) == (1, True)
-        assert [n.is_leader for n in answer.nodes] == [False, True]
-        assert [n.lag for n in answer.nodes] == [-1, -1]
+        response = await stub.DescribeQuorum(DescribeQuorumRequest())
+        assert (response.active_controller_id, response.ready) == (1, True)
+        assert [n.is_leader for n in response.nodes] == [False, True]
+        assert [n.lag for n in response.nodes] == [-1, -1]
 
     run(test)

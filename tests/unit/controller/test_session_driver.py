@@ -11,7 +11,7 @@ from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.one_controller import OneController, register_command
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
 from klamm.controller.session_driver import SessionStream
-from klamm.proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatAnswer
+from klamm.proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 
@@ -22,7 +22,7 @@ class Wire:
     def __init__(self, node: OneController) -> None:
         self.node = node
         self.sent: asyncio.Queue[BrokerHeartbeat] = asyncio.Queue()
-        self.answers: list[BrokerHeartbeatAnswer] = []
+        self.responses: list[BrokerHeartbeatResponse] = []
         self.ended = False
         self.stream: SessionStream = node.sessions.open()
         self._tasks = [
@@ -35,17 +35,17 @@ class Wire:
             yield await self.sent.get()
 
     async def _collect(self) -> None:
-        while (answer := await self.stream.next_answer()) is not None:
-            self.answers.append(answer)
+        while (response := await self.stream.next_response()) is not None:
+            self.responses.append(response)
         self.ended = True
 
     async def beat(self, epoch: int, end_offset: int = 0, *, want_shutdown: bool = False) -> None:
-        count = len(self.answers)
+        count = len(self.responses)
         heartbeat = BrokerHeartbeat(
             broker_id=1, broker_epoch=epoch, metadata_end_offset=end_offset, want_shutdown=want_shutdown
         )
         self.sent.put_nowait(heartbeat)
-        await until(lambda: len(self.answers) > count or self.ended)
+        await until(lambda: len(self.responses) > count or self.ended)
 
     async def cut(self) -> None:
         for task in self._tasks:
@@ -81,11 +81,11 @@ def test_rule_20_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch)
-        assert wire.answers[-1].is_fenced
-        assert not wire.answers[-1].is_caught_up
+        assert wire.responses[-1].is_fenced
+        assert not wire.responses[-1].is_caught_up
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
-        await until(lambda: not wire.answers[-1].is_fenced)  # pushed without a heartbeat
+        await until(lambda: not wire.responses[-1].is_fenced)  # pushed without a heartbeat
         await wire.cut()
 
     run(test)
@@ -175,7 +175,7 @@ def test_silence_fences_after_the_session_time_out() -> None:
         began_ms = now_ms()
         await until(lambda: fenced(node))
         assert 195 <= now_ms() - began_ms < 250
-        await until(lambda: wire.answers[-1].is_fenced)
+        await until(lambda: wire.responses[-1].is_fenced)
         await wire.cut()
 
     run(test, session_timeout_ms=200)
@@ -186,12 +186,12 @@ def test_rule_11_a_stale_epoch_and_an_unknown_broker_are_told_so_and_the_stream_
         stale = Wire(node)
         await stale.beat(epoch - 1)
         await until(lambda: stale.ended)
-        assert stale.answers[-1].error_code == ErrorCode.STALE_BROKER_EPOCH
+        assert stale.responses[-1].error_code == ErrorCode.STALE_BROKER_EPOCH
         await stale.cut()
         unknown = Wire(node)
         unknown.sent.put_nowait(BrokerHeartbeat(broker_id=9, broker_epoch=1))
         await until(lambda: unknown.ended)
-        assert unknown.answers[-1].error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
+        assert unknown.responses[-1].error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
         await unknown.cut()
 
     run(test)
@@ -208,7 +208,7 @@ def test_streams_end_when_the_controller_resigns_and_a_new_one_gives_a_full_sess
         refused = Wire(node)
         await refused.beat(epoch, epoch + 1)
         await until(lambda: refused.ended)
-        assert refused.answers[-1].error_code == ErrorCode.NOT_CONTROLLER
+        assert refused.responses[-1].error_code == ErrorCode.NOT_CONTROLLER
         await refused.cut()
         node.raft.lead()
         await until(lambda: node.controller.is_active)
@@ -236,7 +236,7 @@ def test_rule_26_a_broker_that_wants_to_leave_is_told_when_it_may_without_asking
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
         await wire.beat(epoch, epoch + 10, want_shutdown=True)
-        await until(lambda: wire.answers[-1].should_shut_down)
+        await until(lambda: wire.responses[-1].should_shut_down)
         assert node.machine.image.brokers[BrokerId(1)].in_controlled_shutdown
         await wire.cut()
         await until(lambda: fenced(node))
@@ -248,12 +248,12 @@ def test_answers_are_not_queued() -> None:
     async def main() -> None:
         stream = SessionStream()
         for offset in range(1_000):
-            stream.answer(BrokerHeartbeatAnswer(active_controller_id=offset))
+            stream.respond(BrokerHeartbeatResponse(active_controller_id=offset))
         stream.end()
-        answer = await stream.next_answer()
-        assert answer is not None
-        assert answer.active_controller_id == 999
-        assert await stream.next_answer() is None
+        response = await stream.next_response()
+        assert response is not None
+        assert response.active_controller_id == 999
+        assert await stream.next_response() is None
 
     asyncio.run(main())
 
@@ -266,7 +266,7 @@ def test_all_brokers_are_told_whose_disk_is_full_and_whoever_asks_how_full_each_
         for crowded in (True, False):
             disk = BrokerDisk(broker_id=1, total_bytes=100, free_bytes=1, crowded=crowded)
             wire.sent.put_nowait(BrokerHeartbeat(broker_id=1, broker_epoch=epoch, disk=disk))
-            await until(lambda: list(wire.answers[-1].full_brokers) == [1] * crowded)  # noqa: B023
+            await until(lambda: list(wire.responses[-1].full_brokers) == [1] * crowded)  # noqa: B023
             assert node.sessions.disks() == [disk]
             assert node.sessions.full_brokers == {1} if crowded else not node.sessions.full_brokers
         await wire.cut()

@@ -8,7 +8,7 @@ import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.controller.sessions import (
     BrokerSessions,
-    HeartbeatAnswer,
+    HeartbeatResult,
     Proposal,
     ProposeControlledShutdown,
     ProposeFence,
@@ -46,7 +46,7 @@ class Controller:
         shutdown: bool = False,
         fence: bool = False,
         epoch: int | None = None,
-    ) -> HeartbeatAnswer:
+    ) -> HeartbeatResult:
         known = self.cluster.image.brokers.get(BrokerId(broker))
         current = 0 if known is None else known.broker_epoch
         return self.sessions.heartbeat(
@@ -240,11 +240,11 @@ def test_rule_20_a_broker_is_unfenced_once_it_has_replayed_its_own_registration(
     controller = Controller(cluster_of())
     controller.register(1)
     epoch = controller.epoch(1)
-    answer = controller.heartbeat(1, seen=epoch)
-    assert (answer.is_fenced, answer.is_caught_up) == (True, False)
+    response = controller.heartbeat(1, seen=epoch)
+    assert (response.is_fenced, response.is_caught_up) == (True, False)
     assert controller.tick() == []
-    answer = controller.heartbeat(1, seen=epoch + 1)
-    assert (answer.is_fenced, answer.is_caught_up) == (True, True)
+    response = controller.heartbeat(1, seen=epoch + 1)
+    assert (response.is_fenced, response.is_caught_up) == (True, True)
     assert controller.tick() == [ProposeUnfence(BrokerId(1), epoch)]
     assert controller.tick() == []
     controller.cluster.unfence(1)
@@ -324,7 +324,7 @@ def test_rule_26_a_broker_shuts_down_when_every_other_has_seen_its_leaderships_m
     controller.heartbeat(3, seen=before)
     assert not controller.heartbeat(1, shutdown=True).should_shut_down
     controller.heartbeat(3)
-    assert controller.sessions.answer(BrokerId(1), controller.epoch(1)).should_shut_down
+    assert controller.sessions.response(BrokerId(1), controller.epoch(1)).should_shut_down
     assert controller.tick() == []
     controller.break_stream(1)
     assert controller.reason(controller.tick(), 1) == "its stream broke"

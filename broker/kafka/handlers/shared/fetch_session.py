@@ -116,21 +116,21 @@ class FetchSession:
 class FetchContext:
     """One fetch request within its session: which partitions to read, and which to include in the response."""
 
-    __slots__ = ("_answer", "error", "partitions")
+    __slots__ = ("_response", "error", "partitions")
 
     def __init__(
         self,
         partitions: Sequence[FetchPartition],
-        answer: Callable[[Sequence[Answered]], tuple[ErrorCode, int, Sequence[Answered]]],
+        response: Callable[[Sequence[Answered]], tuple[ErrorCode, int, Sequence[Answered]]],
         error: ErrorCode = ErrorCode.NONE,
     ) -> None:
         self.partitions = partitions
         self.error = error  # for the whole request: there is nothing to read
-        self._answer = answer
+        self._response = response
 
-    def answer(self, answered: Sequence[Answered]) -> tuple[ErrorCode, int, Sequence[Answered]]:
+    def response(self, answered: Sequence[Answered]) -> tuple[ErrorCode, int, Sequence[Answered]]:
         """The error for the whole response, the session's id, and the partitions to include."""
-        return self._answer(answered)
+        return self._response(answered)
 
 
 class FetchSessions:

@@ -25,14 +25,14 @@ async def encode_each(
 
     :param error: the error for the whole response, if the response has such a field.
     """
-    answer, time_slice = WireWriter(flexible), TimeSlice()
+    result, time_slice = WireWriter(flexible), TimeSlice()
     if has_throttle_time:
-        answer.int32(0)
+        result.int32(0)
     if error is not None:
-        answer.int16(error)
-    answer.count(len(groups))
+        result.int16(error)
+    result.count(len(groups))
     for group in groups:
-        answer.raw(encoded(part_of(group)))
+        result.raw(encoded(part_of(group)))
         await time_slice.pause()
-    answer.tags(NO_TAGS)
-    return answer.getvalue()
+    result.tags(NO_TAGS)
+    return result.getvalue()

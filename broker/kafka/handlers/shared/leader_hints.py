@@ -30,26 +30,26 @@ class LeaderHints:
         if found is None or not 0 <= number < len(found.partitions):
             return b""
         partition = found.partitions[number]
-        answer = WireWriter(True)
-        answer.int32(NONE_ID if partition.leader is None else partition.leader)
-        answer.int32(partition.leader_epoch)
-        answer.raw(_NO_TAGGED_FIELDS)
+        result = WireWriter(True)
+        result.int32(NONE_ID if partition.leader is None else partition.leader)
+        result.int32(partition.leader_epoch)
+        result.raw(_NO_TAGGED_FIELDS)
         broker = None if partition.leader is None else self._image.brokers.get(partition.leader)
         if broker is not None and self._listener in broker.endpoints:
             self._leaders[broker.broker_id] = broker
-        return tagged(tag, answer.getvalue())
+        return tagged(tag, result.getvalue())
 
     def node_endpoints_tag(self, tag: int) -> Sequence[bytes]:
         """The tagged field NodeEndpoints. No field if no leader was named."""
         if not self._leaders:
             return NO_TAGS
-        answer = WireWriter(True)
-        answer.count(len(self._leaders))
+        result = WireWriter(True)
+        result.count(len(self._leaders))
         for broker_id, broker in self._leaders.items():
             endpoint = broker.endpoints[self._listener]
-            answer.int32(broker_id)
-            answer.string(endpoint.host)
-            answer.int32(endpoint.port)
-            answer.nullable_string(broker.rack)
-            answer.raw(_NO_TAGGED_FIELDS)
-        return (tagged(tag, answer.getvalue()),)
+            result.int32(broker_id)
+            result.string(endpoint.host)
+            result.int32(endpoint.port)
+            result.nullable_string(broker.rack)
+            result.raw(_NO_TAGGED_FIELDS)
+        return (tagged(tag, result.getvalue()),)

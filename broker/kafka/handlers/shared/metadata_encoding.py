@@ -179,10 +179,10 @@ class EncodedTopics:
             await time_slice.pause()
         return encoded
 
-    def whole(self, answer: Any, topics: Iterable[bytes]) -> bytes:
+    def whole(self, result: Any, topics: Iterable[bytes]) -> bytes:
         """Encodes kio's `answer`, which has no topics, and inserts the encoded `topics`."""
         buffer = io.BytesIO()
-        response_writer("metadata", self._version)(buffer, answer)
+        response_writer("metadata", self._version)(buffer, result)
         empty = buffer.getvalue()
         # Only fields of a fixed size follow the topics: authorized operations, the error, and empty tagged fields.
         behind = (4 if 8 <= self._version <= 10 else 0) + (2 if self._version >= 13 else 0) + len(self._tail)

@@ -102,10 +102,10 @@ class BuildCluster:
             line = ""
         if not line:
             raise BuildError(f"the process that runs the cluster of {self.name} has ended; its error is above")
-        answer = json.loads(line)
-        if "error" in answer:
-            raise BuildError(f"{name}: {answer['error']}")
-        return answer["result"]
+        response = json.loads(line)
+        if "error" in response:
+            raise BuildError(f"{name}: {response['error']}")
+        return response["result"]
 
     def _end(self) -> int:
         """Closes the pipes, which ends the process; returns its exit code."""

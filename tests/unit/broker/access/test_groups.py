@@ -10,11 +10,11 @@ from harness.fake_clock import FakeClock
 from klamm.broker.access.client import Client
 from klamm.broker.access.groups import ClientGroups
 from klamm.broker.groups.group_request import (
-    JoinAnswer,
-    OffsetCommitAnswer,
+    JoinResult,
     OffsetCommitRequest,
+    OffsetCommitResult,
     OffsetToCommit,
-    SyncAnswer,
+    SyncResult,
 )
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.identity import ClientIdentity
@@ -44,7 +44,7 @@ class World:
         for entry in entries:
             self.change(entry)
         self.asked: list[Any] = []
-        self.answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         coordinator: Any = self
         authorizer = Authorizer(Authorization(True), lambda: self.image, FakeClock())
         self.groups = ClientGroups(coordinator, Client(ANN, authorizer), lambda: self.image)
@@ -55,26 +55,26 @@ class World:
 
     async def _ask(self, request: Any) -> Any:
         self.asked.append(request)
-        return await self.answer
+        return await self.response
 
     join = sync = commit_offsets = _ask
 
 
 def test_who_loses_the_right_while_the_group_rebalances_learns_nothing_about_it() -> None:
     async def main() -> None:
-        joined = JoinAnswer(ErrorCode.NONE, "m", 1, "consumer", "range")
+        joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
         for call, request, told in (
             ("join", classic_groups.join("m"), joined),
-            ("sync", classic_groups.sync(joined), SyncAnswer(ErrorCode.NONE, assignment=b"partitions")),
+            ("sync", classic_groups.sync(joined), SyncResult(ErrorCode.NONE, assignment=b"partitions")),
         ):
             world = World(GROUP)
             waiting = asyncio.ensure_future(getattr(world.groups, call)(request))
             await asyncio.sleep(0)
             assert len(world.asked) == 1
             world.change(GROUP, removed=True)
-            world.answer.set_result(told)
-            answer = await waiting
-            assert (answer.error, getattr(answer, "assignment", b"")) == (REFUSED, b"")
+            world.response.set_result(told)
+            response = await waiting
+            assert (response.error, getattr(response, "assignment", b"")) == (REFUSED, b"")
 
     asyncio.run(main())
 
@@ -84,10 +84,10 @@ def test_offsets_are_committed_only_for_topics_that_the_client_may_read() -> Non
         world = World(GROUP, may_read(ResourceType.TOPIC, "mine"))
         topics = ("theirs", "mine", "theirs")
         offsets = tuple(OffsetToCommit(topic, number, Offset(5), None, "") for number, topic in enumerate(topics))
-        world.answer.set_result(OffsetCommitAnswer((ErrorCode.NONE,)))
-        answer = await world.groups.commit_offsets(OffsetCommitRequest("g", -1, "", None, offsets))
+        world.response.set_result(OffsetCommitResult((ErrorCode.NONE,)))
+        response = await world.groups.commit_offsets(OffsetCommitRequest("g", -1, "", None, offsets))
         refused = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        assert answer.errors == (refused, ErrorCode.NONE, refused)
+        assert response.errors == (refused, ErrorCode.NONE, refused)
         assert [offset.topic for offset in world.asked[0].offsets] == ["mine"]
 
     asyncio.run(main())

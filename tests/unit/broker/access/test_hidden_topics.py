@@ -123,7 +123,7 @@ def authorizations(is_super_user: bool) -> Authorization:
 
 @pytest.mark.parametrize("name", KAFKA_APIS)
 def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
-    async def answers(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
+    async def responses(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
         kind = messages.request_class(name, version)
         message = message_of(kind, Random(seed), times_ms=5, texts=(topic,), numbers=NUMBERS)
         if hasattr(message, "timeout") and name != "produce":
@@ -145,7 +145,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
         for version in {versions_of(name)[0], versions_of(name)[-1]}:
             for seed in range(ROUNDS):
                 async with served.client() as one, served.client() as other:
-                    pair = await answers(one, version, seed, EXISTS), await answers(other, version, seed, MISSING)
+                    pair = await responses(one, version, seed, EXISTS), await responses(other, version, seed, MISSING)
                     if pair[0] != pair[1]:
                         found.append((version, seed, *pair))
         return found
@@ -164,7 +164,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
 def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     method = broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods_by_name[name]
 
-    async def answer(service: Any, seed: int, topic: str) -> str:
+    async def result(service: Any, seed: int, topic: str) -> str:
         request = _filled(GetMessageClass(method.input_type)(), Random(seed), topic)
         try:
             response = str(await getattr(service, name)(request, Call()))
@@ -186,7 +186,7 @@ def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
                 image=broker.context.image,
             )
             pairs = [
-                (await answer(service, seed, EXISTS), await answer(service, seed, MISSING)) for seed in range(ROUNDS)
+                (await result(service, seed, EXISTS), await result(service, seed, MISSING)) for seed in range(ROUNDS)
             ]
             return [pair for pair in pairs if pair[0] != pair[1]]
 

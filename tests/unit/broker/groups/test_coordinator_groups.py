@@ -26,7 +26,7 @@ from klamm.broker.groups.group_request import (
     ConsumerGroupHeartbeatRequest,
     GroupState,
     GroupType,
-    JoinAnswer,
+    JoinResult,
     LeaveRequest,
     LeavingMember,
     OffsetFetchRequest,
@@ -258,8 +258,8 @@ def test_a_topic_made_while_the_log_is_suspended_is_assigned_once_it_is_back() -
         leads_in, replica.leads_in = replica.leads_in, None  # the disk failed
         await under_test.metadata({"t": 8, "new": 1})
         replica.leads_in = leads_in  # no other broker can lead: this one continues in the same epoch
-        answer = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", joined.member_epoch))
-        assert answer.assignment == {UUID(int=2): tuple(range(8)), UUID(int=3): (0,)}
+        result = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", joined.member_epoch))
+        assert result.assignment == {UUID(int=2): tuple(range(8)), UUID(int=3): (0,)}
 
     run(scenario)
 
@@ -355,10 +355,10 @@ def test_members_of_all_groups_together_say_so_much_about_themselves_and_no_more
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, context = under_test.coordinator, under_test.coordinator._context
 
-        async def join(group_id: str, size: int, member_id: str = "") -> JoinAnswer:
+        async def join(group_id: str, size: int, member_id: str = "") -> JoinResult:
             request = replace(join_request(group_id, member_id), protocols=(("range", bytes(size)),))
-            answer: JoinAnswer = await coordinator.join(request)
-            return answer
+            result: JoinResult = await coordinator.join(request)
+            return result
 
         first, second = await join("a", 40_000), await join("b", 40_000)
         assert (first.error, second.error) == (NONE, NONE)
@@ -432,8 +432,8 @@ def test_joins_that_are_refused(changes: dict[str, Any], error: ErrorCode) -> No
 def test_leaving_a_group_that_is_not_there() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         member = LeavingMember("m", None)
-        answer = await under_test.coordinator.leave(LeaveRequest("g", (member,)))
-        assert (answer.error, answer.members) == (NONE, ((member, ErrorCode.UNKNOWN_MEMBER_ID),))
+        result = await under_test.coordinator.leave(LeaveRequest("g", (member,)))
+        assert (result.error, result.members) == (NONE, ((member, ErrorCode.UNKNOWN_MEMBER_ID),))
 
     run(scenario)
 
@@ -444,8 +444,8 @@ def test_empty_groups_change_their_type_and_keep_their_offsets() -> None:
         member_id, generation = await under_test.joined("g")
         await coordinator.commit_offsets(commit_request("g", {("t", 0): 4}, generation=generation, member_id=member_id))
         await coordinator.leave(LeaveRequest("g", (LeavingMember(member_id, None),)))
-        answer = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "new", 0))
-        assert (answer.error, answer.assignment) == (NONE, {UUID(int=2): tuple(range(8))})
+        result = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "new", 0))
+        assert (result.error, result.assignment) == (NONE, {UUID(int=2): tuple(range(8))})
         await under_test.failover()
         (group,) = (await coordinator.list_groups((), ("Consumer",)))[1]
         assert (group.type, group.state) == (GroupType.CONSUMER, GroupState.STABLE)
@@ -466,10 +466,10 @@ def test_empty_groups_change_their_type_and_keep_their_offsets() -> None:
 @pytest.mark.parametrize(("epoch", "error"), [(-3, "MemberEpoch is invalid."), (-2, "InstanceId can't be null.")])
 def test_a_heartbeat_that_cannot_be_right_is_told_so_also_where_there_is_no_group(epoch: int, error: str) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        answer = await under_test.coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", epoch))
-        assert (answer.error, answer.message) == (ErrorCode.INVALID_REQUEST, error)
-        answer = await under_test.coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 5))
-        assert answer.error is ErrorCode.GROUP_ID_NOT_FOUND
+        result = await under_test.coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", epoch))
+        assert (result.error, result.message) == (ErrorCode.INVALID_REQUEST, error)
+        result = await under_test.coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 5))
+        assert result.error is ErrorCode.GROUP_ID_NOT_FOUND
 
     run(scenario)
 
@@ -480,8 +480,8 @@ def test_a_refused_first_heartbeat_leaves_nothing_behind() -> None:
         request = consumer_heartbeat("g", "m", 0, server_assignor="unheard-of")
         assert (await coordinator.consumer_group_heartbeat(request)).error is ErrorCode.UNSUPPORTED_ASSIGNOR
         under_test.log.append_errors.append(ErrorCode.NOT_ENOUGH_REPLICAS)
-        answer = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 0))
-        assert answer.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        result = await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 0))
+        assert result.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
         assert await coordinator.list_groups((), ()) == (NONE, [])
 
     run(scenario)
@@ -565,9 +565,9 @@ def test_rule_21_a_heartbeat_is_not_told_of_what_only_an_append_of_unknown_outco
         third = asyncio.create_task(coordinator.consumer_group_heartbeat(join))
         await settled()
         log.replicate()
-        answer = await third
-        assert (answer.error, answer.member_epoch) == (NONE, 1)
-        assert answer.assignment
+        result = await third
+        assert (result.error, result.member_epoch) == (NONE, 1)
+        assert result.assignment
 
     run(scenario, brokers=(1, 2))
 
@@ -578,10 +578,10 @@ def test_records_of_a_group_ahead_of_those_that_say_that_it_exists_are_loaded() 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, replica = under_test.coordinator, under_test.log.replicas[1]
         await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 0))
-        answer = await coordinator.consumer_group_heartbeat(
+        result = await coordinator.consumer_group_heartbeat(
             consumer_heartbeat("g", "m", 1, subscribed_topic_names=("t", "not there"))
         )
-        assert (answer.error, answer.member_epoch) == (NONE, 2)
+        assert (result.error, result.member_epoch) == (NONE, 2)
         before = await coordinator.consumer_group_describe(["g"])
         assert before[0].members[0].target_assignment
         last = {record.key: record for batch in replica.batches for record in batch.records}

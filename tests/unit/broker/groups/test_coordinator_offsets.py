@@ -49,15 +49,15 @@ async def settled() -> None:
 
 
 async def committed(under_test: CoordinatorUnderTest, group: str = "g", *, stable: bool = False) -> dict[Any, Any]:
-    answer = await under_test.coordinator.fetch_offsets(OffsetFetchRequest(group, None, require_stable=stable))
-    assert answer.error is NONE
-    return {(each.topic, each.partition): each.offset for each in answer.offsets}
+    result = await under_test.coordinator.fetch_offsets(OffsetFetchRequest(group, None, require_stable=stable))
+    assert result.error is NONE
+    return {(each.topic, each.partition): each.offset for each in result.offsets}
 
 
 def test_a_commit_from_outside_makes_a_simple_group_and_is_fetched() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        answer = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5, ("t", 3): 7}))
-        assert answer.errors == (NONE, NONE)
+        result = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5, ("t", 3): 7}))
+        assert result.errors == (NONE, NONE)
         fetched = await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 3), ("t", 1)))
         assert [(each.partition, each.offset, each.metadata) for each in fetched.offsets] == [
             (3, 7, "m"),
@@ -74,9 +74,9 @@ def test_a_commit_from_outside_makes_a_simple_group_and_is_fetched() -> None:
 def test_what_a_commit_must_not_name() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         commit = under_test.coordinator.commit_offsets
-        answer = await commit(commit_request("g", {("gone", 0): 1, ("t", 0): 2, ("t", 8): 3, ("t", -1): 4}))
+        result = await commit(commit_request("g", {("gone", 0): 1, ("t", 0): 2, ("t", 8): 3, ("t", -1): 4}))
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        assert answer.errors == (unknown, NONE, unknown, unknown)
+        assert result.errors == (unknown, NONE, unknown, unknown)
         assert (await commit(commit_request("g", {("t", 0): 1}, metadata="x" * 4097))).errors == (
             ErrorCode.OFFSET_METADATA_TOO_LARGE,
         )
@@ -122,8 +122,8 @@ def test_rule_21_a_commit_counts_for_the_current_generation_and_member_alone() -
 def test_commits_of_one_moment_are_one_batch_in_their_order() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         commit = under_test.coordinator.commit_offsets
-        answers = await asyncio.gather(*(commit(commit_request("g", {("t", 0): offset})) for offset in range(50)))
-        assert all(answer.errors == (NONE,) for answer in answers)
+        results = await asyncio.gather(*(commit(commit_request("g", {("t", 0): offset})) for offset in range(50)))
+        assert all(result.errors == (NONE,) for result in results)
         assert under_test.log.batches_appended == 1
         assert await committed(under_test) == {("t", 0): 49}
 
@@ -160,8 +160,8 @@ def test_a_commit_that_no_batch_can_hold_is_given_up_soon(monkeypatch: pytest.Mo
         monkeypatch.setattr(shard_offsets, "offset_record", counted)
         under_test.log.max_batch_bytes = 3_000
         request = commit_request("g", {("t", 0): 1})
-        answer = await under_test.coordinator.commit_offsets(replace(request, offsets=request.offsets * 10_000))
-        assert answer.errors == (ErrorCode.INVALID_COMMIT_OFFSET_SIZE,) * 10_000
+        result = await under_test.coordinator.commit_offsets(replace(request, offsets=request.offsets * 10_000))
+        assert result.errors == (ErrorCode.INVALID_COMMIT_OFFSET_SIZE,) * 10_000
         assert 10 < len(made) < 100
 
     run(scenario)
@@ -181,8 +181,8 @@ def test_a_commit_that_no_batch_can_hold_is_given_up_soon(monkeypatch: pytest.Mo
 def test_errors_of_the_log_in_the_words_of_a_coordinator(of_append: ErrorCode, told: ErrorCode) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         under_test.log.append_errors.append(of_append)
-        answer = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5}))
-        assert answer.errors == (told,)
+        result = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5}))
+        assert result.errors == (told,)
         assert await committed(under_test) == {}
 
     run(scenario)
@@ -270,8 +270,8 @@ def test_a_stable_fetch_gives_up_in_words_that_old_consumers_know() -> None:
         under_test.log.auto = False
         commit = asyncio.create_task(coordinator.commit_offsets(commit_request("g", {("t", 0): 2})))
         await settled()
-        answer = await coordinator.fetch_offsets(OffsetFetchRequest("g", None, require_stable=True))
-        assert answer.error is ErrorCode.NOT_COORDINATOR
+        result = await coordinator.fetch_offsets(OffsetFetchRequest("g", None, require_stable=True))
+        assert result.error is ErrorCode.NOT_COORDINATOR
         under_test.log.replicate()
         await commit
 
@@ -288,9 +288,9 @@ def test_offset_delete_spares_what_the_group_reads() -> None:
             "g", {("t", 0): 1, ("u", 0): 2, ("u", 1): 3}, generation=generation, member_id=member_id
         )
         await coordinator.commit_offsets(request)
-        answer = await coordinator.delete_offsets("g", [("t", 0), ("u", 0), ("gone", 0), ("u", 7)])
+        result = await coordinator.delete_offsets("g", [("t", 0), ("u", 0), ("gone", 0), ("u", 7)])
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        assert answer.errors == (ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, NONE, unknown, unknown)
+        assert result.errors == (ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, NONE, unknown, unknown)
         assert await committed(under_test) == {("t", 0): 1, ("u", 1): 3}
         await under_test.failover()
         assert await committed(under_test) == {("t", 0): 1, ("u", 1): 3}
@@ -303,8 +303,8 @@ def test_deleted_groups_are_gone_with_their_offsets_for_good() -> None:
         coordinator = under_test.coordinator
         await coordinator.commit_offsets(commit_request("simple", {("t", 0): 1}))
         member_id, _ = await under_test.joined("busy")
-        answers = await coordinator.delete_groups(["simple", "busy", "unknown"])
-        assert answers == [NONE, ErrorCode.NON_EMPTY_GROUP, ErrorCode.GROUP_ID_NOT_FOUND]
+        results = await coordinator.delete_groups(["simple", "busy", "unknown"])
+        assert results == [NONE, ErrorCode.NON_EMPTY_GROUP, ErrorCode.GROUP_ID_NOT_FOUND]
         left = await coordinator.leave(LeaveRequest("busy", (LeavingMember(member_id, None),)))
         assert left.error is NONE
         assert await coordinator.delete_groups(["busy"]) == [NONE]
@@ -378,8 +378,8 @@ def test_offsets_of_a_consumer_group_expire_once_it_is_empty_long_enough_whoever
         assert (await coordinator.commit_offsets(request)).errors == (NONE,)
         for _ in range(8 * 24 * 3):  # eight days in which it only sends heartbeats
             await asyncio.sleep(1200)
-            answer = await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 1))
-            assert answer.error is NONE
+            result = await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 1))
+            assert result.error is NONE
         await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", -1))
         await asyncio.sleep(3 * 24 * 3600)
         await under_test.failover()
@@ -474,8 +474,8 @@ def test_a_commit_by_name_for_a_topic_that_was_created_again_does_not_count_for_
         request = commit_request("g", {("t", 0): 100, ("t", 1): 5, ("t", 2): 7, ("t", 3): 1})
         epochs = (LeaderEpoch(2), LeaderEpoch(3), None, None)
         offsets = (replace(offset, leader_epoch=epoch) for offset, epoch in zip(request.offsets, epochs, strict=True))
-        answer = await under_test.coordinator.commit_offsets(replace(request, offsets=tuple(offsets)))
-        assert answer.errors == (NONE, NONE, NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        result = await under_test.coordinator.commit_offsets(replace(request, offsets=tuple(offsets)))
+        assert result.errors == (NONE, NONE, NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         assert await committed(under_test) == {("t", 1): 5, ("t", 2): 7}
 
     run(scenario)
@@ -516,11 +516,11 @@ def test_commits_with_a_leader_epoch_that_nobody_knows_count_once_the_controller
         commit = under_test.coordinator.commit_offsets
         requests = [read_in_epoch(commit_request("g", {("t", number): 5}), 99) for number in range(8)]
         under_test.command_error = ErrorCode.REQUEST_TIMED_OUT
-        for answer in await asyncio.gather(*map(commit, requests)):
-            assert answer.errors == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,)
+        for result in await asyncio.gather(*map(commit, requests)):
+            assert result.errors == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,)
         under_test.command_error = NONE
-        for answer in await asyncio.gather(*map(commit, requests)):
-            assert answer.errors == (NONE,)
+        for result in await asyncio.gather(*map(commit, requests)):
+            assert result.errors == (NONE,)
         assert await committed(under_test) == {("t", number): 5 for number in range(8)}
         assert len(under_test.commands) == 2 * 2  # one question for the first, and one for all others
 
@@ -541,8 +541,8 @@ def test_leader_epoch_0_means_unknown_in_a_topic_that_began_later(is_member: boo
             under_test.log.first_leader_epoch = first_epoch
             await under_test.metadata(topics={"t": 3})
             request = with_epoch_0(commit_request("g", {("t", 0): 100 + first_epoch, ("t", 3): 1}, **member))
-            answer = await under_test.coordinator.commit_offsets(request)
-            assert answer.errors == (NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            result = await under_test.coordinator.commit_offsets(request)
+            assert result.errors == (NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             (fetched,) = (await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))).offsets
             assert (fetched.offset, fetched.leader_epoch) == (100 + first_epoch, None if first_epoch else 0)
 
@@ -730,8 +730,8 @@ def test_a_commit_for_a_topic_id_is_not_taken_for_another_topic_of_the_name() ->
         request = commit_request("g", {("t", 0): 1, ("u", 0): 2})
         ids = [under_test.image.topics["t"].topic_id, TopicId(int=77)]
         offsets = tuple(replace(offset, topic_id=each) for offset, each in zip(request.offsets, ids, strict=True))
-        answer = await under_test.coordinator.commit_offsets(replace(request, offsets=offsets))
-        assert answer.errors == (NONE, ErrorCode.UNKNOWN_TOPIC_ID)
+        result = await under_test.coordinator.commit_offsets(replace(request, offsets=offsets))
+        assert result.errors == (NONE, ErrorCode.UNKNOWN_TOPIC_ID)
         assert await committed(under_test) == {("t", 0): 1}
 
     run(scenario, topics={"t": 8, "u": 2})
@@ -739,8 +739,8 @@ def test_a_commit_for_a_topic_id_is_not_taken_for_another_topic_of_the_name() ->
 
 def test_a_commit_of_which_nothing_is_taken_makes_no_group() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        answer = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 1}, metadata="x" * 5_000))
-        assert answer.errors == (ErrorCode.OFFSET_METADATA_TOO_LARGE,)
+        result = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 1}, metadata="x" * 5_000))
+        assert result.errors == (ErrorCode.OFFSET_METADATA_TOO_LARGE,)
         assert await under_test.coordinator.list_groups((), ()) == (NONE, [])
 
     run(scenario)
@@ -779,7 +779,7 @@ def test_a_coordinator_that_stops_says_so_in_words_that_old_consumers_know() -> 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 1}))
         await under_test.coordinator.shutdown()
-        answer = await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))
-        assert answer.error is ErrorCode.NOT_COORDINATOR
+        result = await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))
+        assert result.error is ErrorCode.NOT_COORDINATOR
 
     run(scenario)

@@ -113,17 +113,17 @@ class World:
 
     async def shown(self) -> dict[tuple[str, str, int], tuple[Any, Any]]:
         """The same, as the coordinator answers."""
-        answers = []
+        results = []
         for require_stable in (False, True):
             found = {}
             for group in GROUPS:
                 request = fetch_request(group, *PARTITIONS, require_stable=require_stable)
-                answer = await self.coordinator.fetch_offsets(request)
-                assert answer.error is NONE
-                for each in answer.offsets:
+                result = await self.coordinator.fetch_offsets(request)
+                assert result.error is NONE
+                for each in result.offsets:
                     found[group, each.topic, each.partition] = each.offset if each.error is NONE else each.error
-            answers.append(found)
-        return {name: (offset, answers[1][name]) for name, offset in answers[0].items()}
+            results.append(found)
+        return {name: (offset, results[1][name]) for name, offset in results[0].items()}
 
     # --- steps ---
 

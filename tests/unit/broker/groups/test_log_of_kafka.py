@@ -82,9 +82,9 @@ def test_committed_offsets_count_aborted_ones_do_not_and_others_wait(tmp_path: P
         await coordinator.on_metadata(MetadataImage.empty(), broker.cluster.image)
         await asyncio.gather(*coordinator._loads.values())
         partitions = [("t", number) for number in range(5)]
-        answer = await coordinator.fetch_offsets(fetch_request("g", *partitions, require_stable=True))
-        assert [each.offset for each in answer.offsets] == [20, 11, None, 23, None]
-        unstable = [each.partition for each in answer.offsets if each.error is ErrorCode.UNSTABLE_OFFSET_COMMIT]
+        result = await coordinator.fetch_offsets(fetch_request("g", *partitions, require_stable=True))
+        assert [each.offset for each in result.offsets] == [20, 11, None, 23, None]
+        unstable = [each.partition for each in result.offsets if each.error is ErrorCode.UNSTABLE_OFFSET_COMMIT]
         assert unstable == [2]
         await coordinator.shutdown()
         await broker.stop()

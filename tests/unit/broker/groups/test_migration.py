@@ -13,7 +13,7 @@ from harness.coordinator import CoordinatorUnderTest, commit_request
 from harness.group_clients import GROUP, ClassicClient, Client, ConsumerClient, CooperativeClient
 from harness.virtual_loop import run_virtual
 from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig, MigrationPolicy
-from klamm.broker.groups.group_request import GroupState, GroupType, JoinAnswer, SyncRequest
+from klamm.broker.groups.group_request import GroupState, GroupType, JoinResult, SyncRequest
 from klamm.proto.consumer_protocol import ConsumerProtocolAssignment
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicPartition
@@ -54,7 +54,7 @@ async def started(under_test: CoordinatorUnderTest, *kinds: type[Client], **fiel
     return clients
 
 
-def sync_of(client: ClassicClient, joined: JoinAnswer, shares: Mapping[str, bytes]) -> SyncRequest:
+def sync_of(client: ClassicClient, joined: JoinResult, shares: Mapping[str, bytes]) -> SyncRequest:
     return SyncRequest(
         GROUP, client.epoch, client.member_id, client.instance_id, joined.protocol_type, joined.protocol_name, shares
     )
@@ -329,9 +329,9 @@ def test_who_was_away_during_the_downgrade_joins_again() -> None:
 def test_a_policy_without_upgrade_keeps_the_new_protocol_out(value: MigrationPolicy) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         clients = await started(under_test, ClassicClient)
-        answer = await ConsumerClient(under_test).beat()
-        assert answer.error is ErrorCode.GROUP_ID_NOT_FOUND
-        assert "group.consumer.migration.policy" in answer.message
+        result = await ConsumerClient(under_test).beat()
+        assert result.error is ErrorCode.GROUP_ID_NOT_FOUND
+        assert "group.consumer.migration.policy" in result.message
         assert await group_type(under_test) == (GroupType.CLASSIC, GroupState.STABLE)
         await stop(clients)
 
@@ -387,13 +387,13 @@ def test_groups_that_stay_classic(changes: dict[str, Any], shares: list[bytes], 
         if others:
             joined = [await coordinator.join(replace(requests[0], member_id=joined[0].member_id))]
             joined += [await other for other in others]
-        told = {answer.member_id: share for answer, share in zip(joined, shares, strict=True)}
-        (leader,) = (place for place, answer in enumerate(joined) if answer.leader == answer.member_id)
+        told = {result.member_id: share for result, share in zip(joined, shares, strict=True)}
+        (leader,) = (place for place, result in enumerate(joined) if result.leader == result.member_id)
         clients[leader].member_id, clients[leader].epoch = joined[leader].member_id, joined[leader].generation_id
         await coordinator.sync(sync_of(clients[leader], joined[leader], told))
-        answer = await ConsumerClient(under_test).beat()
-        assert answer.error is ErrorCode.GROUP_ID_NOT_FOUND
-        assert reason in answer.message
+        result = await ConsumerClient(under_test).beat()
+        assert result.error is ErrorCode.GROUP_ID_NOT_FOUND
+        assert reason in result.message
         assert await group_type(under_test) == (GroupType.CLASSIC, GroupState.STABLE)
 
     run(scenario, config=policy(MigrationPolicy.BIDIRECTIONAL, max_size=2))

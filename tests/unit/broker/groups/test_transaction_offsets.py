@@ -43,16 +43,16 @@ async def shown(under_test: CoordinatorUnderTest, group: str = "g", partition: i
     offsets = []
     for require_stable in (False, True):
         request = fetch_request(group, ("t", partition), require_stable=require_stable)
-        answer = await under_test.coordinator.fetch_offsets(request)
-        assert answer.error is NONE
-        (fetched,) = answer.offsets
+        result = await under_test.coordinator.fetch_offsets(request)
+        assert result.error is NONE
+        (fetched,) = result.offsets
         offsets.append(fetched.offset if fetched.error is NONE else fetched.error)
     return offsets[0], offsets[1]
 
 
 async def put(under_test: CoordinatorUnderTest, offset: int, group: str = "g") -> None:
-    answer = await under_test.coordinator.commit_offsets(commit_request(group, {("t", 0): offset}))
-    assert answer.errors == (NONE,)
+    result = await under_test.coordinator.commit_offsets(commit_request(group, {("t", 0): offset}))
+    assert result.errors == (NONE,)
 
 
 async def put_in_transaction(under_test: CoordinatorUnderTest, offset: int, **producer: Any) -> None:
@@ -112,9 +112,9 @@ def test_a_fetch_of_all_offsets_names_those_that_a_transaction_will_decide() -> 
         request = transactional(commit_request("g", {("t", 1): 5, ("t", 2): 5}))
         assert (await coordinator.commit_transaction_offsets(request)).errors == (NONE, NONE)
         for require_stable, expected in ((False, [1, 1]), (True, [1, UNSTABLE, UNSTABLE])):
-            answer = await coordinator.fetch_offsets(OffsetFetchRequest("g", None, require_stable=require_stable))
-            assert [each.offset if each.error is NONE else each.error for each in answer.offsets] == expected
-            assert {each.topic_id for each in answer.offsets} == {under_test.image.topics["t"].topic_id}
+            result = await coordinator.fetch_offsets(OffsetFetchRequest("g", None, require_stable=require_stable))
+            assert [each.offset if each.error is NONE else each.error for each in result.offsets] == expected
+            assert {each.topic_id for each in result.offsets} == {under_test.image.topics["t"].topic_id}
 
     run(scenario)
 
@@ -209,8 +209,8 @@ def test_t31_a_marker_is_answered_when_the_replicas_have_it_and_fetches_show_its
         repeated = asyncio.create_task(coordinator.end_transaction(0, end_marker(), 2))
         await asyncio.sleep(0.1)
         assert not first.done() and not repeated.done()
-        answer = await coordinator.fetch_offsets(fetch_request("g", ("t", 0)))
-        assert [each.offset for each in answer.offsets] == [1]
+        result = await coordinator.fetch_offsets(fetch_request("g", ("t", 0)))
+        assert [each.offset for each in result.offsets] == [1]
         log.replicate()
         assert (await first, await repeated) == (NONE, NONE)
         assert await shown(under_test) == (5, 5)
@@ -318,13 +318,13 @@ def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset
 ) -> None:
     asked: list[Any] = []
 
-    async def answer(*question: Any) -> ErrorCode:
+    async def result(*question: Any) -> ErrorCode:
         asked.append(question)
         return answered
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         consent = under_test.log.membership
-        under_test.log.membership = answer
+        under_test.log.membership = result
         older = ProducerTransaction("id", adds_partitions=False, knows_abortable=False)
         assert await error_of(under_test) is told
         assert await error_of(under_test, older) is told_older_clients
@@ -332,7 +332,7 @@ def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset
         assert await under_test.coordinator.list_groups((), ()) == (NONE, [])
         under_test.log.membership = consent
         assert await error_of(under_test) is NONE
-        under_test.log.membership = answer
+        under_test.log.membership = result
         assert await error_of(under_test) is NONE  # the log shows that the transaction is open
 
     run(scenario)
@@ -346,8 +346,8 @@ def test_t34_nothing_is_written_if_the_transaction_ends_while_its_coordinator_is
 
         under_test.log.membership = slow
         request = transactional(commit_request("g", {("t", 0): 5}))
-        answer = await under_test.coordinator.commit_transaction_offsets(request)
-        assert answer.errors == (ErrorCode.INVALID_PRODUCER_EPOCH,)
+        result = await under_test.coordinator.commit_transaction_offsets(request)
+        assert result.errors == (ErrorCode.INVALID_PRODUCER_EPOCH,)
         assert await shown(under_test) == (None, None)
 
     run(scenario)

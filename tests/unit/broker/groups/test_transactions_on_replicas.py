@@ -21,11 +21,11 @@ class Coordinator:
 
     def __init__(self) -> None:
         self.questions: list[MembershipQuestion] = []
-        self.answer = NONE
+        self.response = NONE
 
     async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
         self.questions.append(question)
-        return [self.answer] * len(question.partitions)
+        return [self.response] * len(question.partitions)
 
 
 def test_t14_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_transaction(tmp_path: Path) -> None:
@@ -37,12 +37,12 @@ def test_t14_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_trans
         await asyncio.gather(*groups._loads.values())
 
         async def commit(offset: int) -> None:
-            answer = await groups.commit_transaction_offsets(transactional(commit_request("g", {("t", 0): offset})))
-            assert answer.errors == (NONE,)
+            result = await groups.commit_transaction_offsets(transactional(commit_request("g", {("t", 0): offset})))
+            assert result.errors == (NONE,)
 
         async def shown() -> tuple[int | None, ErrorCode]:
-            answer = await groups.fetch_offsets(fetch_request("g", ("t", 0), require_stable=True))
-            return answer.offsets[0].offset, answer.offsets[0].error
+            result = await groups.fetch_offsets(fetch_request("g", ("t", 0), require_stable=True))
+            return result.offsets[0].offset, result.offsets[0].error
 
         first, second = (end_marker(epoch=0)._replace(decision=number) for number in (5, 8))
         await commit(1)
@@ -77,8 +77,8 @@ def test_a_producer_commits_offsets_in_one_transaction_after_another(tmp_path: P
             return error
 
         async def shown() -> tuple[int | None, ErrorCode]:
-            answer = await groups.fetch_offsets(fetch_request("g", ("t", 0), require_stable=True))
-            return answer.offsets[0].offset, answer.offsets[0].error
+            result = await groups.fetch_offsets(fetch_request("g", ("t", 0), require_stable=True))
+            return result.offsets[0].offset, result.offsets[0].error
 
         for epoch in (0, 1):
             # Every batch has sequence 0, and none counts as the repetition of another.
@@ -91,7 +91,7 @@ def test_a_producer_commits_offsets_in_one_transaction_after_another(tmp_path: P
             (epoch, (TopicPartition(OFFSETS_TOPIC, 0),)) for epoch in (0, 1)
         ]
         assert await commit(99, 1) is ErrorCode.INVALID_PRODUCER_EPOCH
-        coordinator.answer = ErrorCode.INVALID_TXN_STATE
+        coordinator.response = ErrorCode.INVALID_TXN_STATE
         assert await commit(99, 2) is ErrorCode.TRANSACTION_ABORTABLE
         assert await shown() == (12, NONE)
         replica = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)

@@ -19,7 +19,7 @@ from harness.kafka_listener import HOST, LISTEN, Serving, handlers, run_as_a_bro
 from harness.metadata_cluster import MetadataCluster
 from klamm.broker.kafka import connection, route
 from klamm.broker.kafka.listener import KafkaListener
-from klamm.broker.kafka.outbox import UnsentAnswers
+from klamm.broker.kafka.outbox import UnsentResponses
 from klamm.broker.kafka.table import APIS
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.cluster.settings.node_config import Address
@@ -54,17 +54,17 @@ class Parked:
 
     def __call__(self, request: Any, context: Any) -> Any:
         self.begun.append(request.member_id)
-        answer = context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
-        return answer if request.member_id == "now" else self._wait(request.member_id, answer)
+        response = context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+        return response if request.member_id == "now" else self._wait(request.member_id, response)
 
-    async def _wait(self, member: str, answer: Any) -> Any:
+    async def _wait(self, member: str, response: Any) -> Any:
         future = self.waiting[member] = asyncio.get_running_loop().create_future()
         try:
             await future
         except asyncio.CancelledError:
             self.cancelled.append(member)
             raise
-        return answer
+        return response
 
 
 # --- order -----------------------------------------------------------------------------------------------------
@@ -209,11 +209,11 @@ def test_api_versions_of_any_version_is_answered_in_version_0(version: int) -> N
         async with served.client() as client:
             client.send_frame(struct.pack(">hhi", 18, version, 77) + b"whatever")
             frame = await client.receive_frame()
-            answer = decode_response("api_versions", 0, frame[4:])
+            response = decode_response("api_versions", 0, frame[4:])
             assert struct.unpack(">i", frame[:4]) == (77,)
-            assert answer.error_code == 35
+            assert response.error_code == 35
             own = APIS[18]
-            assert [(api.api_key, api.min_version, api.max_version) for api in answer.api_keys] == [
+            assert [(api.api_key, api.min_version, api.max_version) for api in response.api_keys] == [
                 (own.key, own.min_version, own.max_version)
             ]
             await client.call("api_versions", 3, client_software_name="a", client_software_version="1")
@@ -369,7 +369,7 @@ def test_who_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.
         return b"\0" * 1_000_000
 
     async def test(served: Serving) -> None:
-        unsent = served.listener.broker.unsent_answers
+        unsent = served.listener.broker.unsent_responses
         with socket.socket() as deaf:
             deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             deaf.connect((HOST, served.port))
@@ -395,7 +395,7 @@ def test_an_answer_that_comes_while_others_are_not_read_counts_too(monkeypatch: 
         return b"\0" * 110_000
 
     async def test(served: Serving) -> None:
-        unsent = served.listener.broker.unsent_answers
+        unsent = served.listener.broker.unsent_responses
         frames = (
             encode_header(16, 0, 1, None, flexible=False),
             encode_header(3, 0, 2, None, flexible=False) + bytes(4),
@@ -431,7 +431,7 @@ def test_of_many_who_do_not_read_those_go_who_have_read_nothing_for_longest() ->
 
     async def test(served: Serving) -> None:
         listener = served.listener
-        listener.broker.unsent_answers._bytes_max = 2_000_000
+        listener.broker.unsent_responses._bytes_max = 2_000_000
         frame = encode_header(16, 0, 1, None, flexible=False)
         requests = 100 * (struct.pack(">i", len(frame)) + frame)
         with ExitStack() as stack:
@@ -442,8 +442,12 @@ def test_of_many_who_do_not_read_those_go_who_have_read_nothing_for_longest() ->
                 deaf.connect((HOST, served.port))
                 peers.append("{}:{}".format(*deaf.getsockname()))
                 deaf.sendall(requests)
-                await soon(lambda: peers[-1] in {each.peer for each in listener.limits.connections if each.is_deaf()})
-                assert listener.broker.unsent_answers.bytes <= 5_000_000  # twice the limit, and one more
+                await soon(
+                    lambda: (
+                        peers[-1] in {each.peer for each in listener.limits.connections if each.has_unread_responses()}
+                    )
+                )
+                assert listener.broker.unsent_responses.bytes <= 5_000_000  # twice the limit, and one more
             left = {each.peer for each in listener.limits.connections}
             assert peers[0] not in left and peers[-1] in left
             async with served.client() as other:
@@ -667,7 +671,7 @@ def test_a_port_that_is_taken_is_named() -> None:
         (port,) = first.bind().values()
         second = KafkaListener(KafkaConfig((ListenerConfig(Address(HOST, port)),)))
         second.bind()
-        broker: Any = SimpleNamespace(unsent_answers=UnsentAnswers())
+        broker: Any = SimpleNamespace(unsent_responses=UnsentResponses())
         await first.serve(broker)
         with pytest.raises(KafkaError, match="free the port"):
             await second.serve(broker)

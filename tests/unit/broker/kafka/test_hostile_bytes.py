@@ -51,7 +51,7 @@ def test_hostile_bytes_harm_nobody(name: str, tmp_path: Path, caplog: pytest.Log
                 await asyncio.gather(*(outcome(served, frame) for frame in frames_of(name, version, random)))
                 await _is_well(other)
             await soon(lambda: len(served.listener.limits.connections) == 1)
-            assert served.listener.limits._held_bytes == 0 and served.listener.broker.unsent_answers.bytes == 0
+            assert served.listener.limits._held_bytes == 0 and served.listener.broker.unsent_responses.bytes == 0
             assert not broker.failures
 
     with caplog.at_level(logging.INFO):
@@ -63,5 +63,5 @@ def test_hostile_bytes_harm_nobody(name: str, tmp_path: Path, caplog: pytest.Log
 
 
 async def _is_well(client: KafkaClient) -> None:
-    answer = await client.call("api_versions", 0)
-    assert len(answer.api_keys) == len(APIS)
+    response = await client.call("api_versions", 0)
+    assert len(response.api_keys) == len(APIS)

@@ -105,8 +105,8 @@ def test_a_request_has_the_name_of_the_user_who_has_logged_in(requests: Requests
             for each, user in ((client, "ann"), (other, "bob")):
                 versions = await each.call("api_versions", 3, client_software_name="a", client_software_version="1")
                 assert versions.error_code == ErrorCode.NONE
-                answer = await log_in(each, user)
-                assert (answer.error_code, answer.session_lifetime.total_seconds()) == (ErrorCode.NONE, 0)
+                response = await log_in(each, user)
+                assert (response.error_code, response.session_lifetime.total_seconds()) == (ErrorCode.NONE, 0)
                 await heartbeat(each)
 
     run(test)
@@ -163,8 +163,8 @@ def test_versions_are_told_once_and_a_wrong_version_does_not_count() -> None:
             software = {"client_software_name": "a", "client_software_version": "1"}
             for _ in range(2):
                 client.send_frame(struct.pack(">hhih", 18, 99, 7, -1))
-                answer = decode_response("api_versions", 0, (await client.receive_frame())[4:])
-                assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
+                response = decode_response("api_versions", 0, (await client.receive_frame())[4:])
+                assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
                 malformed = await client.call("api_versions", 3, **software | {"client_software_name": "a b"})
                 assert malformed.error_code == ErrorCode.INVALID_REQUEST
             assert (await client.call("api_versions", 3, **software)).error_code == ErrorCode.NONE
@@ -177,8 +177,8 @@ def test_versions_are_told_once_and_a_wrong_version_does_not_count() -> None:
 def test_an_unknown_mechanism_is_answered_with_the_known_ones() -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
-            answer = await shake_hands(client, "GSSAPI")
-            assert (answer.error_code, answer.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, SASL.mechanisms)
+            response = await shake_hands(client, "GSSAPI")
+            assert (response.error_code, response.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, SASL.mechanisms)
             assert await client.is_closed()
 
     run(test)
@@ -188,9 +188,9 @@ def test_an_unknown_mechanism_is_answered_with_the_known_ones() -> None:
 def test_a_failure_tells_neither_the_user_nor_the_cause(user: str, password: str, requests: Requests) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
-            answer = await log_in(client, user, password)
-            assert answer.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
-            assert answer.error_message == (
+            response = await log_in(client, user, password)
+            assert response.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
+            assert response.error_message == (
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism PLAIN"
             )
             client.send("heartbeat", 3, group_id="g", generation_id=1, member_id="m", group_instance_id=None)
@@ -209,8 +209,8 @@ def test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one(
         async with served.client() as client:
             await shake_hands(client, "OAUTHBEARER", version)
             if version:
-                answer = await client.call("sasl_authenticate", 1, auth_bytes=token)
-                assert answer.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
+                response = await client.call("sasl_authenticate", 1, auth_bytes=token)
+                assert response.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
             else:
                 client.send_frame(token)
                 assert await client.receive_frame() == b'{"status":"invalid_token"}'
@@ -525,8 +525,8 @@ def test_a_stranger_waits_for_a_turn_only_with_a_whole_request(monkeypatch: pyte
 def test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives(requests: Requests) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
-            answer = await log_in(client)
-            assert answer.session_lifetime.total_seconds() == 3600
+            response = await log_in(client)
+            assert response.session_lifetime.total_seconds() == 3600
             await heartbeat(client)
             assert (await log_in(client)).error_code == ErrorCode.NONE
             await heartbeat(client)

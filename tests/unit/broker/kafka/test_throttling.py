@@ -116,9 +116,9 @@ def test_a_handler_is_closed_if_its_client_leaves_before_it_has_begun() -> None:
 
     async def main() -> None:
         handling = handler()
-        answer = metered(cast(Any, None), find_route(16, 1), cast(Any, None), 0, 0.0, handling)
-        answer.cancel()
-        await asyncio.wait([answer])
+        response = metered(cast(Any, None), find_route(16, 1), cast(Any, None), 0, 0.0, handling)
+        response.cancel()
+        await asyncio.wait([response])
         assert inspect.getcoroutinestate(handling) == inspect.CORO_CLOSED
 
     asyncio.run(main())
@@ -189,8 +189,8 @@ def test_while_clients_take_turns_every_partition_gets_one(tmp_path: Path, monke
         monkeypatch.setattr(ClientQuotas, "fetch_bytes_max", lambda *_: 1)
         for owed_ms, expected in ((0, {(True, False)}), (1, {(True, False), (False, True)})):
             monkeypatch.setattr(ClientQuotas, "_owed_ms", lambda *_, owed_ms=owed_ms: owed_ms)
-            answers = [partitions_of(await fetch(broker, client, {"two": {0: {}, 1: {}}})) for _ in range(20)]
-            assert {tuple(each.partition_index for each in answer) for answer in answers} == {(0, 1)}
-            assert {tuple(bool(each.records) for each in answer) for answer in answers} == expected
+            responses = [partitions_of(await fetch(broker, client, {"two": {0: {}, 1: {}}})) for _ in range(20)]
+            assert {tuple(each.partition_index for each in response) for response in responses} == {(0, 1)}
+            assert {tuple(bool(each.records) for each in response) for response in responses} == expected
 
     run(tmp_path, test)

@@ -253,7 +253,7 @@ def test_clients_are_told_the_addresses_of_the_listener_that_they_use() -> None:
         async with serving(Handlers(cluster).broker, KafkaConfig(listeners)) as served:
             for name, advertised in (("INSIDE", 1), ("OUTSIDE", 2)):
                 async with KafkaClient.connect(HOST, served.ports[name]) as client:
-                    answer = await client.call("metadata", 1, topics=())
-                    assert [each.port for each in answer.brokers] == [advertised]
+                    response = await client.call("metadata", 1, topics=())
+                    assert [each.port for each in response.brokers] == [advertised]
 
     run_as_a_broker_does(main())

@@ -113,8 +113,8 @@ def test_a_client_that_is_set_to_sasl_hears_that_there_is_none(api: str, version
     async def test(served: Serving) -> None:
         async with served.client() as client:
             fields: dict[str, Any] = {"mechanism": "PLAIN"} if api == "sasl_handshake" else {"auth_bytes": b"\0a\0b"}
-            answer = await client.call(api, version, **fields)
-            assert answer.error_code == ErrorCode.ILLEGAL_SASL_STATE
+            response = await client.call(api, version, **fields)
+            assert response.error_code == ErrorCode.ILLEGAL_SASL_STATE
             await client.call("api_versions", 0)  # the connection goes on
 
     run(test)

@@ -295,8 +295,8 @@ class TestManyEntries:
             start = random.randrange(offset)
             end_offset = start + random.randrange(1, 50)
             expected = [each for each in markers if each.offset >= start and each.first_offset < end_offset]
-            answer = found.find(Offset(start), Offset(end_offset))
-            assert [tuple(each) for each in answer] == sorted(
+            response = found.find(Offset(start), Offset(end_offset))
+            assert [tuple(each) for each in response] == sorted(
                 ((each.producer_id, each.first_offset) for each in expected), key=lambda each: each[1]
             )
 

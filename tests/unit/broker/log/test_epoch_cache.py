@@ -16,7 +16,7 @@ def cache(*entries: tuple[int, int]) -> EpochCache:
 
 
 @pytest.mark.parametrize(
-    ("asked", "answer"),
+    ("asked", "response"),
     [
         (0, (0, 10)),  # older than all epochs in the cache: the oldest begins at 10
         (1, (1, 10)),
@@ -29,9 +29,9 @@ def cache(*entries: tuple[int, int]) -> EpochCache:
         (-1, (None, 99)),
     ],
 )
-def test_end_offset_for(asked: int, answer: tuple[int | None, int]) -> None:
+def test_end_offset_for(asked: int, response: tuple[int | None, int]) -> None:
     entries = cache((2, 10), (5, 20), (7, 30))
-    assert entries.end_offset_for(LeaderEpoch(asked), Offset(99)) == answer
+    assert entries.end_offset_for(LeaderEpoch(asked), Offset(99)) == response
 
 
 def test_an_empty_cache_knows_no_epoch() -> None:

@@ -68,8 +68,8 @@ class LogMachine(RuleBasedStateMachine):
         batch = record_batch([b"x" * (size // count)] * count, timestamps=max(self.clock, 0))
         if len(batch) > CONFIG.segment_bytes:
             return
-        answer = self.log.append_as_leader(batch, leader_epoch=LeaderEpoch(self.epoch), now_ms=NOW_MS)
-        assert (answer.base_offset, answer.last_offset) == (self.end, self.end + count - 1)
+        response = self.log.append_as_leader(batch, leader_epoch=LeaderEpoch(self.epoch), now_ms=NOW_MS)
+        assert (response.base_offset, response.last_offset) == (self.end, self.end + count - 1)
         self._note(self.end, count, bytes(batch))
 
     @rule(counts=st.lists(st.integers(1, 3), min_size=1, max_size=8), new_epoch=st.booleans())

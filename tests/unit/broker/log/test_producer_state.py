@@ -289,8 +289,8 @@ def test_rule_17_all_five_are_known_after_a_restart(clean: bool) -> None:
         log.close()
     again = reopened(disk, clean=clean, recovery_point=log.log_end_offset if clean else 0)
     for number in range(25, 30):
-        answer = append(again, b"%d" % number, producer_id=4, base_sequence=number)
-        assert (answer.base_offset, answer.duplicate) == (number, True)
+        response = append(again, b"%d" % number, producer_id=4, base_sequence=number)
+        assert (response.base_offset, response.duplicate) == (number, True)
     with pytest.raises(OutOfOrderSequenceNumberError):
         append(again, b"gap", producer_id=4, base_sequence=31)
     assert append(again, b"next", producer_id=4, base_sequence=30).base_offset == 30
@@ -301,8 +301,8 @@ def test_rule_17_truncation_takes_the_state_back() -> None:
     for number in range(30):
         append(log, b"%d" % number, producer_id=4, base_sequence=number)
     log.truncate_to(Offset(12))
-    answer = append(log, b"11", producer_id=4, base_sequence=11)
-    assert (answer.base_offset, answer.duplicate) == (11, True)
+    response = append(log, b"11", producer_id=4, base_sequence=11)
+    assert (response.base_offset, response.duplicate) == (11, True)
     assert append(log, b"12", producer_id=4, base_sequence=12).base_offset == 12
     log.truncate_fully_and_start_at(Offset(100))
     assert append(log, b"any", epoch=1, producer_id=4, base_sequence=77).base_offset == 100

@@ -16,14 +16,14 @@ class Controllers:
         self._loop = loop
         self._creation = AutomaticCreation()
         self.seconds = 0.01
-        self.answers = True
+        self.responses = True
         self.commands: list[list[str]] = []
 
     async def _submit(self, names: Sequence[str]) -> bool:
         self.commands.append(list(names))
-        answers = self.answers
+        responses = self.responses
         await asyncio.sleep(self.seconds)
-        return answers
+        return responses
 
     async def waited(self, *names: str) -> float:
         """How long a request for these topics waits."""
@@ -56,14 +56,14 @@ def test_who_asks_for_the_same_topics_waits_for_the_same_command() -> None:
 
 def test_nobody_waits_long_and_while_the_controllers_are_silent_not_at_all() -> None:
     async def test(controllers: Controllers) -> None:
-        controllers.seconds, controllers.answers = 5.0, False
+        controllers.seconds, controllers.responses = 5.0, False
         assert await controllers.waited("a") == WAIT_SECONDS_MAX
         assert await controllers.waited("a") == await controllers.waited("b") == 0
         assert controllers.commands == [["a"], ["b"]]
         await asyncio.sleep(10)
         assert await controllers.waited("a") == 0
         await asyncio.sleep(10)
-        controllers.seconds, controllers.answers = 0.01, True
+        controllers.seconds, controllers.responses = 0.01, True
         assert await controllers.waited("a") == 0
         await asyncio.sleep(1)
         assert await controllers.waited("c") == 0.01

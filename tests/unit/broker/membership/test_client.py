@@ -239,9 +239,9 @@ def test_controllers_that_come_back_are_found_again() -> None:
             assert await client.describe_quorum(timeout_ms=200) is None
             await quorum.nodes[0].start()
             await client.active(timeout_ms=10_000)
-            answer = await client.describe_quorum()
-            assert answer is not None
-            assert answer.controller_id == 0
+            response = await client.describe_quorum()
+            assert response is not None
+            assert response.controller_id == 0
             await client.close()
 
     asyncio.run(main())

@@ -25,7 +25,7 @@ from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import cluster_record
 from klamm.proto.command_pb2 import Command, CommandResponse, RegisterBrokerResult
-from klamm.proto.controller_pb2 import BrokerHeartbeat, BrokerHeartbeatAnswer
+from klamm.proto.controller_pb2 import BrokerHeartbeat, BrokerHeartbeatResponse
 from klamm.proto.errors import (
     DuplicateBrokerRegistrationError,
     ErrorCode,
@@ -195,9 +195,9 @@ def test_rule_11_a_refused_epoch_is_replaced_by_registering_the_same_incarnation
             assert await node.lifecycle.wait_until_running(5_000)
             first = node.lifecycle.broker_epoch
 
-            def refuse_the_first(heartbeat: BrokerHeartbeat) -> BrokerHeartbeatAnswer | None:
+            def refuse_the_first(heartbeat: BrokerHeartbeat) -> BrokerHeartbeatResponse | None:
                 if heartbeat.broker_epoch == first:
-                    return BrokerHeartbeatAnswer(error_code=code)
+                    return BrokerHeartbeatResponse(error_code=code)
                 return quorum.unfence_caught_up(heartbeat)
 
             quorum.on_heartbeat = refuse_the_first
@@ -220,7 +220,7 @@ def test_a_taken_id_while_running_is_fatal() -> None:
             quorum.on_command = quorum.register
             await node.lifecycle.start(REGISTRATION, None)
             quorum.on_command = lambda _: ErrorCode.DUPLICATE_BROKER_REGISTRATION
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer(error_code=ErrorCode.STALE_BROKER_EPOCH)
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
             node.lifecycle.ready_to_unfence()
             await until(lambda: node.fatal)
             assert isinstance(node.fatal[0], DuplicateBrokerRegistrationError)
@@ -270,12 +270,12 @@ def test_rule_26_controlled_shutdown_lasts_until_the_controller_says_so() -> Non
             node.lifecycle.ready_to_unfence()
             assert await node.lifecycle.wait_until_running(5_000)
             epoch = node.lifecycle.broker_epoch
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer()
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse()
             leaving = asyncio.ensure_future(node.lifecycle.controlled_shutdown(10_000))
             await until(lambda: quorum.heartbeats[-1].want_shutdown)
             assert node.lifecycle.state is BrokerState.PENDING_CONTROLLED_SHUTDOWN
             assert not leaving.done()
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer(should_shut_down=True)
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse(should_shut_down=True)
             # The change is in the metadata: the broker confirms at once that it has seen it.
             change = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=epoch, in_controlled_shutdown=True)
             quorum.commit(MetadataRecord(broker_registration_change=change))
@@ -317,10 +317,10 @@ def test_controllers_that_are_away_for_a_while_are_waited_for() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.elect(None)
-            answers: list[Command] = []
+            responses: list[Command] = []
 
             def register(command: Command) -> CommandResponse:
-                answers.append(command)
+                responses.append(command)
                 return quorum.register(command)
 
             quorum.on_command = register
@@ -329,7 +329,7 @@ def test_controllers_that_are_away_for_a_while_are_waited_for() -> None:
             assert not starting.done()
             quorum.elect(0)
             await asyncio.wait_for(starting, 20)
-            assert len(answers) == 1
+            assert len(responses) == 1
 
     asyncio.run(main())
 
@@ -346,10 +346,10 @@ def test_a_broker_knows_whether_a_controller_has_just_said_that_it_is_not_fenced
             quorum.on_heartbeat = lambda _: None
             await until(lambda: not node.lifecycle.is_in_touch)  # nobody answers
             await until(lambda: node.lifecycle.silent_s > 0)
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer()
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse()
             await until(lambda: node.lifecycle.is_in_touch)
             assert node.lifecycle.silent_s == 0
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer(is_fenced=True)
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse(is_fenced=True)
             await until(lambda: not node.lifecycle.is_in_touch)
 
     asyncio.run(main())
@@ -362,7 +362,7 @@ def test_a_broker_whose_session_broke_is_out_of_touch_at_once() -> None:
             await node.lifecycle.start(REGISTRATION, None)
             node.lifecycle.ready_to_unfence()
             assert await node.lifecycle.wait_until_running(20_000)
-            quorum.on_heartbeat = lambda _: BrokerHeartbeatAnswer()
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse()
             node.lifecycle._wake.set()
             await until(lambda: node.lifecycle.is_in_touch)
             await quorum.nodes[0].kill()
@@ -396,7 +396,7 @@ def test_the_wait_for_an_active_controller_is_not_one_for_another_process_of_thi
 
 def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_behind() -> None:
     class BrokenCall:
-        async def read(self) -> BrokerHeartbeatAnswer:
+        async def read(self) -> BrokerHeartbeatResponse:
             raise ConnectionError("the stream broke")
 
     async def main() -> None:
@@ -404,7 +404,7 @@ def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_beh
         asyncio.get_running_loop().set_exception_handler(noted_in(unseen))
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             active = await node.client.active()
-            reading = asyncio.ensure_future(node.lifecycle._next_answer(active, BrokenCall()))  # type: ignore[arg-type]
+            reading = asyncio.ensure_future(node.lifecycle._next_response(active, BrokenCall()))  # type: ignore[arg-type]
             await asyncio.sleep(0)  # it waits for an answer
             await asyncio.sleep(0)  # the stream has broken, but the lifecycle does not know yet
             reading.cancel()

@@ -50,7 +50,7 @@ def image(*, leader: int, isr: tuple[int, ...], epoch: int) -> PartitionImage:
     )
 
 
-def answer(partition: Partition, **fields: Any) -> ReplicaPartitionData:
+def response(partition: Partition, **fields: Any) -> ReplicaPartitionData:
     return ReplicaPartitionData(
         topic_id=TOPIC_ID.bytes,
         leader_epoch=cast(int, partition.leader_epoch),
@@ -77,13 +77,13 @@ def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_anew(restart: 
         disk.checkpoint()
         disk = disk.restarted()
     partition = follower_of(disk, 1)
-    partition.apply_leader_answer(answer(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared)))
+    partition.apply_leader_response(response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared)))
     for _ in range(20):
         end = leader.log.log_end_offset
         if disk.log.log_end_offset == end:
             break
         data = leader.log.read(disk.log.log_end_offset, max_bytes=100, end_offset=end)
-        partition.apply_leader_answer(answer(partition, records=data, high_watermark=end))
+        partition.apply_leader_response(response(partition, records=data, high_watermark=end))
     assert table(disk.log) == expected
     assert partition.high_watermark == leader.log.log_end_offset
 
@@ -99,7 +99,7 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     before = records(disk.log)
     cut = Offset(disk.log.log_end_offset - 1)
     assert cut >= cleaned_to
-    partition.apply_leader_answer(answer(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut)))
+    partition.apply_leader_response(response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut)))
     assert records(disk.log) == [record for record in before if record.offset < cut]
 
 
@@ -118,13 +118,13 @@ def test_rule_3_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_res
         append_keyed(leader.log, (b"tail", b"%d" % index))
     partition = follower_of(disk, 0)
     data = leader.log.read(Offset(0), max_bytes=1 << 20, end_offset=leader.log.log_end_offset)
-    partition.apply_leader_answer(answer(partition, records=data, high_watermark=committed, offset_gaps=True))
+    partition.apply_leader_response(response(partition, records=data, high_watermark=committed, offset_gaps=True))
     copied = records(disk.log)
     assert (disk.log.log_end_offset, partition.high_watermark) == (63, 60)
     assert not partition.follow(image(leader=2, isr=(2, 3, 1), epoch=0))
     assert partition.follow(image(leader=3, isr=(3, 1), epoch=1))
     cut = EpochEndOffset(epoch=0, end_offset=61)
-    partition.apply_leader_answer(answer(partition, diverging_epoch=cut, high_watermark=committed))
+    partition.apply_leader_response(response(partition, diverging_epoch=cut, high_watermark=committed))
     assert (disk.log.log_end_offset, partition.high_watermark) == (61, 60)
     assert records(disk.log) == [record for record in copied if record.offset < 61]
 
@@ -149,7 +149,7 @@ def test_rule_3_who_has_not_copied_yet_what_its_missing_records_went_for_copies_
     partition = follower_of(disk, 0)
     committed = first.log.log_end_offset
     data = first.log.read(Offset(0), max_bytes=400, end_offset=committed)
-    partition.apply_leader_answer(answer(partition, records=data, high_watermark=committed, offset_gaps=True))
+    partition.apply_leader_response(response(partition, records=data, high_watermark=committed, offset_gaps=True))
     assert 0 < disk.log.log_end_offset < kept.log.log_end_offset
     if restart:
         disk = disk.restarted()
@@ -191,7 +191,7 @@ def test_who_has_not_copied_yet_what_its_missing_records_went_for_goes_on_after_
     partition = follower_of(disk, 0)
     committed = first.log.log_end_offset
     data = first.log.read(Offset(0), max_bytes=400, end_offset=committed)
-    partition.apply_leader_answer(answer(partition, records=data, high_watermark=committed, offset_gaps=True))
+    partition.apply_leader_response(response(partition, records=data, high_watermark=committed, offset_gaps=True))
     assert disk.log.log_end_offset < disk.log.cleaned_by
     partition.follow(image(leader=2, isr=(2,), epoch=1))
     leader = leader_of(first, 1)

@@ -10,7 +10,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 from klamm.proto.replication_pb2 import EpochEndOffset
-from unit.broker.replication.test_compacted_follower import answer, follower_of
+from unit.broker.replication.test_compacted_follower import follower_of, response
 
 COMMITTED, LEADERS_START, OWN_END = 30, 35, 40
 DELETED_BY_TIME = replace(COMPACTED, compacted=False)
@@ -32,8 +32,8 @@ def follower() -> tuple[CleanedDisk, Partition]:
 
 def told_where_epoch_0_ends(partition: Partition) -> None:
     end = EpochEndOffset(epoch=0, end_offset=LEADERS_START)
-    partition.apply_leader_answer(
-        answer(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=LEADERS_START)
+    partition.apply_leader_response(
+        response(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=LEADERS_START)
     )
 
 
@@ -58,8 +58,8 @@ def test_rule_2_it_is_hidden_before_it_is_cut_off() -> None:
 def test_what_the_leader_still_has_stays() -> None:
     disk, partition = follower()
     end = EpochEndOffset(epoch=0, end_offset=COMMITTED)
-    partition.apply_leader_answer(
-        answer(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=10)
+    partition.apply_leader_response(
+        response(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=10)
     )
     assert (partition.log.log_start_offset, partition.log.log_end_offset) == (0, COMMITTED)
     assert len(records(disk.restarted().log)) == COMMITTED

@@ -101,11 +101,11 @@ def test_large_batches_are_searched_aside_and_give_the_same(tmp_path: Path, asid
 def test_others_run_while_a_batch_is_searched(tmp_path: Path) -> None:
     async def test(broker: OneBroker) -> None:
         turns = 0
-        answer = asyncio.ensure_future(broker.replica_manager.list_offset(T, FIRST_MS + MANY - 1, None))
-        while not answer.done():
+        response = asyncio.ensure_future(broker.replica_manager.list_offset(T, FIRST_MS + MANY - 1, None))
+        while not response.done():
             turns += 1
             await asyncio.sleep(0)
-        assert (await answer).offset == MANY - 1
+        assert (await response).offset == MANY - 1
         assert turns >= MANY // STEP_RECORDS
 
     assert MANY > IN_LINE_RECORDS_MAX
@@ -131,11 +131,11 @@ def test_rule_11_what_has_changed_while_a_batch_was_searched_counts(
             go_on.clear()
             found: list[Partition | ErrorCode] = [replica(broker)]
             lookup = OffsetLookup().list_offset(lambda: found[-1], FIRST_MS + 1, committed_only=True)
-            answer = asyncio.ensure_future(lookup)
+            response = asyncio.ensure_future(lookup)
             await soon(entered.is_set)
             change(found)
             go_on.set()
-            return await answer
+            return await response
 
         def lose(found: list[Partition | ErrorCode]) -> None:
             found.append(ErrorCode.NOT_LEADER_OR_FOLLOWER)

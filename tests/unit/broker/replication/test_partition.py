@@ -12,7 +12,7 @@ from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.replication.rules.follower import BackOff, StartOverAt
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import Offset
-from unit.broker.replication.test_compacted_follower import answer, follower_of, image
+from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
 def test_rule_27_a_log_that_begins_within_a_batch_is_whole_though_that_could_not_be_written() -> None:
@@ -22,21 +22,21 @@ def test_rule_27_a_log_that_begins_within_a_batch_is_whole_though_that_could_not
     batch = bytes(record_batch([b"value"] * 10, base_offset=50, leader_epoch=1))
 
     def started_over() -> None:
-        out_of_range = answer(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=55)
-        assert partition.apply_leader_answer(out_of_range) == StartOverAt(disk.log.log_start_offset)
+        out_of_range = response(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=55)
+        assert partition.apply_leader_response(out_of_range) == StartOverAt(disk.log.log_start_offset)
         assert (disk.log.log_start_offset, partition.high_watermark, disk.log.log_end_offset) == (55, 55, 55)
 
     started_over()
     disk.disk.fail_next("pwrite", errno.ENOSPC, path_end=".log")
     with pytest.raises(KafkaStorageError) as full:
-        partition.apply_leader_answer(answer(partition, records=batch, high_watermark=60, log_start_offset=55))
+        partition.apply_leader_response(response(partition, records=batch, high_watermark=60, log_start_offset=55))
     partition.suspend(full.value)
-    failed = answer(partition, error_code=ErrorCode.KAFKA_STORAGE_ERROR)
-    assert partition.apply_leader_answer(failed) == BackOff(ErrorCode.KAFKA_STORAGE_ERROR, for_metadata=False)
+    failed = response(partition, error_code=ErrorCode.KAFKA_STORAGE_ERROR)
+    assert partition.apply_leader_response(failed) == BackOff(ErrorCode.KAFKA_STORAGE_ERROR, for_metadata=False)
     started_over()
     assert partition.failure is None  # otherwise its consumers would get the error until the next record arrives
     partition.host.disk_gauge.measured(None, 60_000)  # there is space again
-    partition.apply_leader_answer(answer(partition, records=batch, high_watermark=60, log_start_offset=55))
+    partition.apply_leader_response(response(partition, records=batch, high_watermark=60, log_start_offset=55))
     assert (disk.log.log_start_offset, partition.high_watermark, disk.log.log_end_offset) == (55, 60, 60)
     assert [record.offset for record in records(disk.log)] == [55, 56, 57, 58, 59]
 
@@ -46,14 +46,14 @@ def test_a_log_that_could_not_begin_anew_for_its_first_batch_is_emptied_when_it_
     partition = follower_of(disk, 1)
     batch = bytes(record_batch([b"value"] * 10, base_offset=50, leader_epoch=1))
     out_of_range = {"error_code": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": 55}
-    partition.apply_leader_answer(answer(partition, **out_of_range))
+    partition.apply_leader_response(response(partition, **out_of_range))
     disk.disk.fail_next("open", errno.ENOSPC, path_end="00000000000000000050.log")
     with pytest.raises(KafkaStorageError):
-        partition.apply_leader_answer(answer(partition, records=batch, high_watermark=60, log_start_offset=55))
+        partition.apply_leader_response(response(partition, records=batch, high_watermark=60, log_start_offset=55))
     assert disk.log.failure is not None
     assert partition.follow(image(leader=2, isr=(2,), epoch=1))
-    partition.apply_leader_answer(answer(partition, **out_of_range))
-    partition.apply_leader_answer(answer(partition, records=batch, high_watermark=60, log_start_offset=55))
+    partition.apply_leader_response(response(partition, **out_of_range))
+    partition.apply_leader_response(response(partition, records=batch, high_watermark=60, log_start_offset=55))
     assert [record.offset for record in records(disk.log)] == [55, 56, 57, 58, 59]
 
 
@@ -75,7 +75,9 @@ def test_a_log_that_failed_half_emptied_is_as_good_as_new_also_without_a_leader(
     partition = follower_of(disk, 1)
     disk.disk.fail_next("open", errno.ENOSPC, path_end="00000000000000000005.log")
     with pytest.raises(KafkaStorageError):
-        partition.apply_leader_answer(answer(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5))
+        partition.apply_leader_response(
+            response(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5)
+        )
     assert disk.log.failure is not None
     partition.follow(replace(image(leader=2, isr=(2,), epoch=2), leader=None))
     assert disk.log.failure is None
@@ -90,7 +92,7 @@ def test_a_member_of_the_isr_whose_log_is_corrupt_is_given_up_though_it_takes_wh
     partition.host.replica_failed = lambda replica, _: told.append(replica)  # type: ignore[method-assign]
     partition.suspend(LogCorruptError(disk.log.topic_partition, "0.log", Offset(0), "a flipped bit"))
     assert told == [partition]
-    partition.apply_leader_answer(answer(partition, records=bytes(record_batch(base_offset=1, leader_epoch=1))))
+    partition.apply_leader_response(response(partition, records=bytes(record_batch(base_offset=1, leader_epoch=1))))
     assert disk.log.log_end_offset == 2
     assert partition.failing  # the controllers are told, and told again, if this is true
     partition.follow(image(leader=2, isr=(2,), epoch=2))

@@ -91,9 +91,9 @@ def test_rule_17_what_comes_while_the_broker_stops_is_refused_and_not_appended_l
         codec.let_go.set()
         await stopping
         later = add(3)
-        for answer in (first, late, later):
+        for response in (first, late, later):
             async with asyncio.timeout(30):
-                outcomes = await answer
+                outcomes = await response
             assert {outcome.error for outcome in outcomes} == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
         await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
         assert (desk.appended, lost) == ([], [])
@@ -112,7 +112,7 @@ def test_rule_17_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_w
         slow = SlowAppends(Desk())
         names = [("t", 0), ("t", 1)]
         request = PartitionProduce("t", UUID(int=1), 0, None, BATCH)
-        answer = slow.add([(0, request)], [UNDECIDED], [], acks=1, timeout_ms=1_000)
+        response = slow.add([(0, request)], [UNDECIDED], [], acks=1, timeout_ms=1_000)
         await asyncio.to_thread(codec.begun.wait, 30)
         assert [name in slow for name in names] == [True, False]
         stopping = asyncio.create_task(slow.shutdown())
@@ -120,7 +120,7 @@ def test_rule_17_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_w
         assert slow.any and all(name in slow for name in names)
         codec.let_go.set()
         await stopping
-        assert [outcome.error for outcome in await answer] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+        assert [outcome.error for outcome in await response] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
         assert slow.any and all(name in slow for name in names)
 
     asyncio.run(main())

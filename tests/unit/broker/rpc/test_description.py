@@ -67,10 +67,10 @@ def describe_metadata(
 
 
 def test_fenced_brokers_are_left_out_and_their_replicas_are_offline() -> None:
-    answer = describe_metadata(image(), None)
-    assert (answer.cluster_id, answer.controller_id) == ("cluster", 2)
-    assert [(broker.broker_id, broker.port) for broker in answer.brokers] == [(1, 9001)]
-    (partition,) = answer.topics[0].partitions
+    response = describe_metadata(image(), None)
+    assert (response.cluster_id, response.controller_id) == ("cluster", 2)
+    assert [(broker.broker_id, broker.port) for broker in response.brokers] == [(1, 9001)]
+    (partition,) = response.topics[0].partitions
     assert (partition.leader_id, partition.leader_epoch, list(partition.isr)) == (1, 3, [1])
     assert list(partition.offline_replicas) == [2]
     assert partition.error_code == ErrorCode.NONE
@@ -104,8 +104,8 @@ def test_an_unknown_topic_has_its_error() -> None:
 
 
 def test_a_name_that_no_topic_can_have_is_not_worth_waiting_for() -> None:
-    answer = describe_metadata(image(), ["", "a b", "x" * 250])
-    assert [topic.error_code for topic in answer.topics] == [ErrorCode.INVALID_TOPIC_EXCEPTION] * 3
+    response = describe_metadata(image(), ["", "a b", "x" * 250])
+    assert [topic.error_code for topic in response.topics] == [ErrorCode.INVALID_TOPIC_EXCEPTION] * 3
 
 
 def test_the_leader_hint_names_epoch_and_address() -> None:

@@ -43,7 +43,7 @@ class Desk:
             check=lambda request: (ErrorCode.INVALID_REQUIRED_ACKS, "no") if request.acks > 1 else None,
             room=lambda _: None,
             start=self.start,  # type: ignore[arg-type]
-            answer=lambda request, _: broker_pb2.ProduceResponse(request_id=request.request_id),
+            response=lambda request, _: broker_pb2.ProduceResponse(request_id=request.request_id),
             in_flight_max=in_flight_max,
         )
 
@@ -242,9 +242,9 @@ def test_a_stream_is_not_read_on_while_too_much_of_it_waits_to_be_prepared(topic
         quick = [each async for each in service.ProduceStream(_only(large_request(99, "plain", cluster)), call)]
         assert [each.partitions[0].error_code for each in quick] == [0]
         assert waiting._bytes > UNPREPARED_BYTES_MAX - BATCH_BYTES
-        answers = [first, *[response async for response in responses]]
-        assert [answer.request_id for answer in answers] == [*range(10)]
-        assert not any(answer.partitions[0].error_code for answer in answers)
+        results = [first, *[response async for response in responses]]
+        assert [result.request_id for result in results] == [*range(10)]
+        assert not any(result.partitions[0].error_code for result in results)
         assert UNPREPARED_BYTES_MAX <= most < UNPREPARED_BYTES_MAX + 2 * BATCH_BYTES
 
     simulated(test)
@@ -292,9 +292,9 @@ def test_who_waits_for_room_is_told_when_the_broker_stops_and_gone_when_its_clie
         clients[0].cancel()
         await asyncio.wait([clients[0]])
         await replicas.shutdown()
-        answers = await clients[1]
-        assert [answer.request_id for answer in answers] == [*range(10)]
-        assert answers[-1].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        responses = await clients[1]
+        assert [result.request_id for result in responses] == [*range(10)]
+        assert responses[-1].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert {task.get_name() for task in asyncio.all_tasks()}.isdisjoint({"produce-stream-reader"})
 
     simulated(test)

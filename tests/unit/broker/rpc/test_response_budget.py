@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from klamm.broker.rpc.response_budget import AnswerBudget
+from klamm.broker.rpc.response_budget import ResponseBudget
 
 
 async def _settle() -> None:
@@ -14,7 +14,7 @@ async def _settle() -> None:
 
 def test_a_connection_waits_while_its_answers_are_unread_and_others_do_not() -> None:
     async def main() -> None:
-        budget = AnswerBudget(100)
+        budget = ResponseBudget(100)
         served: list[int] = []
 
         async def ask(number: int) -> None:
@@ -41,7 +41,7 @@ def test_a_connection_waits_while_its_answers_are_unread_and_others_do_not() -> 
 
 def test_nothing_is_kept_of_a_connection_that_is_through() -> None:
     async def main() -> None:
-        budget = AnswerBudget(10)
+        budget = ResponseBudget(10)
         budget.hold("a", 20)
         waiter = asyncio.create_task(budget.admit("a"))
         await _settle()

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from harness.grpc_service import Call, Refused, grpc_service
-from klamm.broker.groups.group_request import OffsetCommitAnswer, TransactionOffsetCommitRequest
+from klamm.broker.groups.group_request import OffsetCommitResult, TransactionOffsetCommitRequest
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.membership.config_description import ConfigSource, DescribedConfig, DescribedResource
 from klamm.broker.replication.partition_request import ProduceOutcome
@@ -178,9 +178,9 @@ def test_offsets_in_a_transaction_reach_the_groups_and_their_answers_the_client(
     asked: list[TransactionOffsetCommitRequest] = []
 
     class Groups:
-        async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitAnswer:
+        async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
             asked.append(request)
-            return OffsetCommitAnswer((ErrorCode.NONE, ErrorCode.TRANSACTION_ABORTABLE))
+            return OffsetCommitResult((ErrorCode.NONE, ErrorCode.TRANSACTION_ABORTABLE))
 
     async def main() -> None:
         call: Any = Call()

@@ -23,7 +23,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionFilter,
     TransactionPartition,
@@ -144,7 +144,7 @@ class Coordinated:
         self.log.replicate()
         await asyncio.sleep(0.1)
 
-    async def begin(self, name: str = NAME) -> ProducerAnswer:
+    async def begin(self, name: str = NAME) -> ProducerResult:
         """A producer with an open transaction in partition A."""
         producer = await self.coordinator.init_producer_id(InitProducerIdRequest(name, 60_000))
         assert producer.error is NONE
@@ -156,11 +156,11 @@ class Coordinated:
         return description.state
 
 
-def add(producer: ProducerAnswer, *partitions: TransactionPartition, name: str = NAME) -> AddPartitionsRequest:
+def add(producer: ProducerResult, *partitions: TransactionPartition, name: str = NAME) -> AddPartitionsRequest:
     return AddPartitionsRequest(name, producer.producer_id, producer.producer_epoch, partitions)
 
 
-def end(producer: ProducerAnswer, *, commits: bool = True, name: str = NAME) -> EndTransactionRequest:
+def end(producer: ProducerResult, *, commits: bool = True, name: str = NAME) -> EndTransactionRequest:
     return EndTransactionRequest(name, producer.producer_id, producer.producer_epoch, commits, client_version=2)
 
 
@@ -184,8 +184,8 @@ def run(
 def test_a_transaction_is_committed_and_its_partitions_are_told() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
-        answer = await broker.coordinator.end(end(producer))
-        assert answer == ProducerAnswer(NONE, ProducerId(7), ProducerEpoch(1))
+        result = await broker.coordinator.end(end(producer))
+        assert result == ProducerResult(NONE, ProducerId(7), ProducerEpoch(1))
         (delivery,) = broker.markers.sent
         assert delivery.marker[:4] == (7, 1, 0, True)
         assert delivery.partitions == {A._replace(topic_id=broker.image.topics["t"].topic_id)}
@@ -230,7 +230,7 @@ def test_t6_t27_a_new_coordinator_sends_the_markers_again_and_the_old_one_stops(
 
 def test_t14_each_decision_has_a_higher_number_than_the_one_before_and_keeps_it() -> None:
     async def scenario(broker: Coordinated) -> None:
-        async def transact(producer: ProducerAnswer) -> ProducerAnswer:
+        async def transact(producer: ProducerResult) -> ProducerResult:
             assert await broker.coordinator.add_partitions(add(producer, A)) == (NONE,)
             return await broker.coordinator.end(end(producer))
 
@@ -273,12 +273,12 @@ def test_t27_leaderships_that_end_while_they_load_leave_the_state_of_the_last_on
 def test_t4_t24_a_deposed_coordinator_that_has_not_heard_of_it_answers_nothing_from_memory() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
-        answer = await broker.coordinator.end(end(producer))
+        result = await broker.coordinator.end(end(producer))
         await asyncio.sleep(0.1)
-        assert await broker.coordinator.end(end(producer)) == answer
+        assert await broker.coordinator.end(end(producer)) == result
         broker.log.elect(2)
         broker.log.tell(2)
-        newer = replace(answer, producer_epoch=ProducerEpoch(5))  # as its successor gave it
+        newer = replace(result, producer_epoch=ProducerEpoch(5))  # as its successor gave it
         for request in (end(producer), end(newer), end(producer, name="new")):
             assert (await broker.coordinator.end(request)).error is ErrorCode.NOT_COORDINATOR
         assert await broker.coordinator.add_partitions(add(newer, A)) == (ErrorCode.NOT_COORDINATOR,)
@@ -327,11 +327,11 @@ def test_t28_a_transaction_that_the_log_just_had_room_for_can_be_ended(epoch_max
 def test_t25_many_new_producers_at_once_get_different_ids() -> None:
     async def scenario(broker: Coordinated) -> None:
         requests = [InitProducerIdRequest(f"t{number}", 60_000) for number in range(200)]
-        answers = await asyncio.gather(*map(broker.coordinator.init_producer_id, requests))
+        results = await asyncio.gather(*map(broker.coordinator.init_producer_id, requests))
         for later in ("later", "last"):
-            answers.append(await broker.coordinator.init_producer_id(InitProducerIdRequest(later, 60_000)))
-        assert {answer.error for answer in answers} == {NONE}
-        assert len({answer.producer_id for answer in answers}) == 202
+            results.append(await broker.coordinator.init_producer_id(InitProducerIdRequest(later, 60_000)))
+        assert {result.error for result in results} == {NONE}
+        assert len({result.producer_id for result in results}) == 202
 
     run(scenario)
 
@@ -343,9 +343,9 @@ def test_without_controllers_a_new_producer_asks_again_and_an_old_one_goes_on() 
         await broker.coordinator.end(end(producer))
         await asyncio.sleep(0.1)
         again = await broker.coordinator.init_producer_id(InitProducerIdRequest(NAME, 60_000))
-        assert again == ProducerAnswer(NONE, ProducerId(7), ProducerEpoch(2))
+        assert again == ProducerResult(NONE, ProducerId(7), ProducerEpoch(2))
         new = await broker.coordinator.init_producer_id(InitProducerIdRequest("new", 60_000))
-        assert new == ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        assert new == ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
     run(scenario)
 
@@ -355,9 +355,9 @@ def test_a_time_out_that_uses_up_a_producer_id_gets_a_new_one_in_the_background(
         producer = await broker.begin()
         await asyncio.sleep(61)
         assert await broker.state() == "CompleteAbort"
-        answer = await broker.coordinator.end(end(producer, commits=False))
-        assert (answer.error, answer.producer_epoch) == (NONE, 0)
-        assert answer.producer_id > producer.producer_id
+        result = await broker.coordinator.end(end(producer, commits=False))
+        assert (result.error, result.producer_epoch) == (NONE, 0)
+        assert result.producer_id > producer.producer_id
 
     run(scenario, epoch_max=1)
 
@@ -374,7 +374,7 @@ def test_a_time_out_that_uses_up_a_producer_id_gets_a_new_one_in_the_background(
 )
 def test_bad_requests_are_refused(request_: InitProducerIdRequest, error: ErrorCode) -> None:
     async def scenario(broker: Coordinated) -> None:
-        assert await broker.coordinator.init_producer_id(request_) == ProducerAnswer(error)
+        assert await broker.coordinator.init_producer_id(request_) == ProducerResult(error)
         assert broker.log.batches_appended == 0
 
     run(scenario)
@@ -562,8 +562,8 @@ def test_t29_no_producer_begins_while_a_registered_broker_knows_no_transactions(
             before, broker.image = broker.image, replace(broker.image, brokers=brokers.image.brokers)
             await broker.coordinator.on_metadata(before, broker.image)
             assert await broker.coordinator.find(NAME) == found
-            answer = await broker.coordinator.init_producer_id(InitProducerIdRequest("new", 60_000))
-            assert answer.error is error
+            result = await broker.coordinator.init_producer_id(InitProducerIdRequest("new", 60_000))
+            assert result.error is error
             if version == 0:  # what has begun can end
                 assert (await broker.coordinator.end(end(producer))).error is NONE
 

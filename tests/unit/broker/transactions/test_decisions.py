@@ -15,7 +15,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.proto.errors import ErrorCode
@@ -51,9 +51,9 @@ def outcome(before: TransactionMetadata, decision: Decision) -> str:
     if decision.metadata is not before:
         assert decision.metadata is not None
         return decision.metadata.state.title
-    if decision.answer is None:
+    if decision.response is None:
         return WAIT
-    error = decision.answer[0] if isinstance(decision.answer, tuple) else decision.answer.error
+    error = decision.response[0] if isinstance(decision.response, tuple) else decision.response.error
     return error.name if error else OK
 
 
@@ -101,9 +101,9 @@ def test_t5_t7_ends_with_protocol_2(state: str, commits: bool, epoch: int, expec
     decision = end(before, commits=commits, epoch=epoch, protocol=2)
     assert outcome(before, decision) == expected
     if expected.startswith("Prepare"):  # the client must go on with the next epoch
-        assert decision.answer == ProducerAnswer(ErrorCode.NONE, ID, ProducerEpoch(EPOCH + 1))
+        assert decision.response == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(EPOCH + 1))
     if expected == OK:  # the answer that was lost
-        assert decision.answer == ProducerAnswer(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
+        assert decision.response == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
 
 
 @pytest.mark.parametrize(("state", "commits", "epoch", "expected"), cells(PROTOCOL_1))
@@ -120,9 +120,9 @@ def test_t5_t7_ends_with_protocol_1(state: str, commits: bool, epoch: int, expec
 def test_an_unknown_id_and_an_unknown_producer_are_told_so(protocol: int) -> None:
     context, unknown = TransactionalId().context, ErrorCode.INVALID_PRODUCER_ID_MAPPING
     request = EndTransactionRequest("t", ProducerId(99), ProducerEpoch(EPOCH), False, protocol)
-    assert decide(request, None, context) == (None, ProducerAnswer(unknown))
+    assert decide(request, None, context) == (None, ProducerResult(unknown))
     before = state_of("Ongoing")
-    assert decide(request, before, context) == (before, ProducerAnswer(unknown))
+    assert decide(request, before, context) == (before, ProducerResult(unknown))
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_after_its_time_out_a_transaction_can_still_be_aborted() -> None:
             request = AddPartitionsRequest("t", *BEFORE, (PARTITION,), client_version=protocol)
             assert outcome(before, decide(request, before, context)) == expected
         again = decide(InitProducerIdRequest("t", 30_000, *BEFORE), state_of("CompleteAbort", timed_out=True), context)
-        assert again.answer == ProducerAnswer(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
+        assert again.response == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
 
 
 # --- InitProducerId ---------------------------------------------------------------------------------------------
@@ -183,13 +183,13 @@ def test_a_new_producer_gets_the_next_epoch_and_an_old_one_is_fenced(
 ) -> None:
     producer = (None, None) if had is None else (ID, ProducerEpoch(had))
     before = state_of(state)
-    after, answer = decide(InitProducerIdRequest("t", 30_000, *producer), before, TransactionalId().context)
+    after, result = decide(InitProducerIdRequest("t", 30_000, *producer), before, TransactionalId().context)
     if expected is None:
-        assert (after, answer) == (before, ProducerAnswer(ErrorCode.PRODUCER_FENCED))
+        assert (after, result) == (before, ProducerResult(ErrorCode.PRODUCER_FENCED))
         return
     epoch, former = expected
     assert after is not None
-    assert answer == ProducerAnswer(ErrorCode.NONE, ID, ProducerEpoch(epoch))
+    assert result == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(epoch))
     assert (after.state, after.producer_epoch, after.former) == (TransactionState.EMPTY, epoch, former)
     assert (after.timeout_ms, after.partitions, after.started_ms) == (30_000, frozenset(), None)
 
@@ -198,8 +198,8 @@ def test_a_new_producer_gets_the_next_epoch_and_an_old_one_is_fenced(
 def test_a_new_producer_ends_the_open_transaction_first(had: int | None, former: tuple[int, int] | None) -> None:
     producer = (None, None) if had is None else (ID, ProducerEpoch(had))
     request = InitProducerIdRequest("t", 30_000, *producer)
-    after, answer = decide(request, state_of("Ongoing"), TransactionalId().context)
-    assert after is not None and answer is None
+    after, result = decide(request, state_of("Ongoing"), TransactionalId().context)
+    assert after is not None and result is None
     assert (after.state, after.producer_epoch, after.former) == (TransactionState.PREPARE_ABORT, EPOCH + 1, former)
     assert decide(request, after, TransactionalId().context) == (after, None)
 
@@ -207,9 +207,11 @@ def test_a_new_producer_ends_the_open_transaction_first(had: int | None, former:
 def test_a_new_id_gets_a_new_producer_id_if_there_is_one() -> None:
     one = TransactionalId()
     request = InitProducerIdRequest("t", 30_000)
-    assert decide(request, None, one.context).answer == ProducerAnswer(ErrorCode.NONE, ProducerId(7), ProducerEpoch(0))
+    assert decide(request, None, one.context).response == ProducerResult(
+        ErrorCode.NONE, ProducerId(7), ProducerEpoch(0)
+    )
     one.next_producer_id = None
-    assert decide(request, None, one.context) == (None, ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+    assert decide(request, None, one.context) == (None, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
 
 
 # --- partitions -------------------------------------------------------------------------------------------------
@@ -246,7 +248,7 @@ def test_partitions_are_added_once(state: str, request_: AddPartitionsRequest, e
         assert decision.metadata is not None
         assert decision.metadata.partitions == before.partitions | set(request_.partitions)
         assert decision.metadata.former is None
-        assert decision.answer == (ErrorCode.NONE,) * len(request_.partitions)
+        assert decision.response == (ErrorCode.NONE,) * len(request_.partitions)
 
 
 def test_t9_a_topic_created_again_is_another_partition() -> None:

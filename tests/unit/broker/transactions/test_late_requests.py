@@ -9,7 +9,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.proto.errors import ErrorCode
@@ -28,9 +28,9 @@ class OldClient:
 
     def begin_anew(self) -> None:
         """Sends InitProducerId, which raises the epoch."""
-        answer = self.one.ask(InitProducerIdRequest(NAME, 60_000))
-        assert isinstance(answer, ProducerAnswer)
-        self.producer = answer
+        result = self.one.ask(InitProducerIdRequest(NAME, 60_000))
+        assert isinstance(result, ProducerResult)
+        self.producer = result
 
     def connect(self) -> ClientConnection:
         """A new connection."""
@@ -42,16 +42,16 @@ class OldClient:
 
     def add(self, over: ClientConnection, *partitions: TransactionPartition) -> ErrorCode:
         producer = self.producer.producer_id, self.producer.producer_epoch
-        answer = self.one.ask(AddPartitionsRequest(NAME, *producer, partitions or (A,), connection=over))
-        assert isinstance(answer, tuple)
-        return answer[0]
+        result = self.one.ask(AddPartitionsRequest(NAME, *producer, partitions or (A,), connection=over))
+        assert isinstance(result, tuple)
+        return result[0]
 
     def end(self, over: ClientConnection) -> ErrorCode:
         producer = self.producer.producer_id, self.producer.producer_epoch
-        answer = self.one.ask(EndTransactionRequest(NAME, *producer, commits=True, connection=over))
-        assert isinstance(answer, ProducerAnswer)
+        result = self.one.ask(EndTransactionRequest(NAME, *producer, commits=True, connection=over))
+        assert isinstance(result, ProducerResult)
         self.one.finish()
-        return answer.error
+        return result.error
 
     def write(self, over: ClientConnection) -> None:
         """A whole transaction."""
@@ -176,11 +176,11 @@ def test_t24_a_new_producer_is_not_fenced_by_its_own_first_request_that_was_held
     client = OldClient()
 
     def begin(over: ClientConnection) -> ErrorCode:
-        answer = client.one.ask(InitProducerIdRequest(NAME, 60_000, connection=over))
-        assert isinstance(answer, ProducerAnswer)
-        if answer.error is NONE:
-            client.producer = answer
-        return answer.error
+        result = client.one.ask(InitProducerIdRequest(NAME, 60_000, connection=over))
+        assert isinstance(result, ProducerResult)
+        if result.error is NONE:
+            client.producer = result
+        return result.error
 
     given_up, current = client.connect(), client.connect()
     assert begin(current) is NONE

@@ -37,7 +37,7 @@ class Leaders:
         self.leader_epochs: list[LeaderEpoch | None] = []  # that were named
         self.on_marker: Callable[[TransactionPartition], ErrorCode] = lambda _: ErrorCode.NONE
         self.on_request: Callable[[BrokerId], Coroutine[Any, Any, None]] | None = None
-        self.on_answer: Callable[[BrokerId], None] = lambda _: None
+        self.on_response: Callable[[BrokerId], None] = lambda _: None
 
     async def check_partitions(
         self, broker_id: BrokerId, question: MembershipQuestion, timeout_ms: int
@@ -57,7 +57,7 @@ class Leaders:
         except TimeoutError:
             raise NetworkError("no answer in time") from None
         errors = [self.write(broker_id, each, ended.marker) for ended in transactions for each in ended.partitions]
-        self.on_answer(broker_id)
+        self.on_response(broker_id)
         return errors
 
     def write(self, broker_id: BrokerId, partition: TransactionPartition, written: TransactionMarker) -> ErrorCode:
@@ -148,7 +148,7 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
             if len(it.leaders.requests) < 3:
                 raise NetworkError("lost")
 
-        it.leaders.on_answer = lose
+        it.leaders.on_response = lose
         it.send("t", it.partition("a", 1))
         await asyncio.sleep(1)
         assert it.told == {"t": [ErrorCode.NONE]}
@@ -225,10 +225,10 @@ def test_t14_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker
     """Else its request might come when the producer is in the next transaction, and that leader would not know it."""
 
     async def test(it: Sending) -> None:
-        answers = {2: 1.0, 3: 2.0}
+        results = {2: 1.0, 3: 2.0}
 
         async def wait(broker_id: BrokerId) -> None:
-            await asyncio.sleep(answers[broker_id])
+            await asyncio.sleep(results[broker_id])
 
         it.leaders.on_request = wait
         partition = it.partition("a", 1)
@@ -362,12 +362,12 @@ def test_t6_t16_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: 
             if random.random() < 0.3:
                 raise NetworkError("the request was lost")
 
-        def answer(_: BrokerId) -> None:
+        def result(_: BrokerId) -> None:
             if random.random() < 0.3:
                 raise NetworkError("the answer was lost")
 
         errors = [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.REQUEST_TIMED_OUT]
-        it.leaders.on_request, it.leaders.on_answer = delay, answer
+        it.leaders.on_request, it.leaders.on_response = delay, result
         it.leaders.on_marker = lambda _: random.choice(errors)
         expected = set()
         for number in range(30):

@@ -17,7 +17,7 @@ from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, ProducerEpoch, ProducerId, TopicPartition
 
 OWN = BrokerId(1)
-Answer = Callable[[MembershipQuestion], Awaitable[Sequence[ErrorCode]]]
+Response = Callable[[MembershipQuestion], Awaitable[Sequence[ErrorCode]]]
 
 
 def question(epoch: int = 0, transactional_id: str = "t", partitions: int = 2) -> MembershipQuestion:
@@ -25,11 +25,11 @@ def question(epoch: int = 0, transactional_id: str = "t", partitions: int = 2) -
     return MembershipQuestion(transactional_id, ProducerId(7), ProducerEpoch(epoch), wanted, True)
 
 
-def answering(*errors: ErrorCode) -> Answer:
-    async def answer(asked: MembershipQuestion) -> Sequence[ErrorCode]:
+def answering(*errors: ErrorCode) -> Response:
+    async def result(asked: MembershipQuestion) -> Sequence[ErrorCode]:
         return errors if len(errors) == len(asked.partitions) else errors[:1] * len(asked.partitions)
 
-    return answer
+    return result
 
 
 class Asking:
@@ -39,7 +39,7 @@ class Asking:
         self.clock = VirtualClock(loop)
         self.cluster = cluster
         self.asked: list[BrokerId] = []
-        self.answer: Answer = answering(ErrorCode.NONE)
+        self.response: Response = answering(ErrorCode.NONE)
         self.client = MembershipClient(
             broker_id=OWN,
             coordinator=lambda asked: self.ask(OWN, asked),
@@ -53,7 +53,7 @@ class Asking:
         topic = self.cluster.image.topics["__transaction_state"]
         if topic.partitions[partition_of(asked.transactional_id, len(topic.partitions))].leader != broker_id:
             return [ErrorCode.NOT_COORDINATOR] * len(asked.partitions)
-        return await self.answer(asked)
+        return await self.response(asked)
 
     async def check_partitions(
         self, broker_id: BrokerId, asked: MembershipQuestion, timeout_ms: int
@@ -84,7 +84,7 @@ def asking(test: Callable[[Asking], Coroutine[Any, Any, None]], coordinator: int
 @pytest.mark.parametrize("coordinator", [1, 2])
 def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_broker(coordinator: int) -> None:
     async def test(it: Asking) -> None:
-        it.answer = answering(ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE)
+        it.response = answering(ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE)
         assert await it.client.check(question()) == [ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE]
         assert it.asked == [coordinator]
 
@@ -102,7 +102,7 @@ def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_bro
 )
 def test_t26_a_decision_is_told_at_once_in_the_words_of_produce(error: ErrorCode, told: ErrorCode) -> None:
     async def test(it: Asking) -> None:
-        it.answer = answering(error)
+        it.response = answering(error)
         assert await it.client.check(question()) == [told] * 2
         assert len(it.asked) == 1
 
@@ -122,7 +122,7 @@ def test_v6_an_error_that_may_pass_is_waited_out_within_bounds(
     error: ErrorCode, told: ErrorCode, limit_ms: int
 ) -> None:
     async def test(it: Asking) -> None:
-        it.answer = answering(error)
+        it.response = answering(error)
         began_ms = it.clock.monotonic_ms()
         assert await it.client.check(question()) == [told] * 2
         assert it.clock.monotonic_ms() - began_ms <= limit_ms
@@ -134,7 +134,7 @@ def test_v6_an_error_that_may_pass_is_waited_out_within_bounds(
             passed = len(it.asked) > asked + 2
             return [ErrorCode.NONE if passed else error] * len(about.partitions)
 
-        it.answer = later
+        it.response = later
         assert await it.client.check(question()) == [ErrorCode.NONE] * 2
 
     asking(test)
@@ -149,8 +149,8 @@ def test_a_coordinator_that_hangs_or_is_cut_off_is_given_up_in_time() -> None:
         async def cut_off(_: MembershipQuestion) -> Sequence[ErrorCode]:
             raise NetworkError("the answer was lost")
 
-        for answer in (hang, cut_off):
-            it.answer = answer
+        for result in (hang, cut_off):
+            it.response = result
             began_ms = it.clock.monotonic_ms()
             assert await it.client.check(question()) == [ErrorCode.NOT_ENOUGH_REPLICAS] * 2
             assert it.clock.monotonic_ms() - began_ms <= WAIT_MS_MAX
@@ -161,11 +161,11 @@ def test_a_coordinator_that_hangs_or_is_cut_off_is_given_up_in_time() -> None:
 def test_the_question_follows_the_coordinator_to_its_next_broker() -> None:
     async def test(it: Asking) -> None:
         async def move(_: MembershipQuestion) -> Sequence[ErrorCode]:
-            it.answer = answering(ErrorCode.NONE)
+            it.response = answering(ErrorCode.NONE)
             it.cluster.fence(2)
             raise NetworkError("it was killed")
 
-        it.answer = move
+        it.response = move
         assert await it.client.check(question()) == [ErrorCode.NONE] * 2
         assert it.asked == [2, 3]
 
@@ -186,7 +186,7 @@ def test_v7_a_question_gives_way_to_one_of_a_newer_epoch() -> None:
             error = ErrorCode.NONE if len(it.asked) > 10 else ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return [error] * len(about.partitions)
 
-        it.answer = load
+        it.response = load
         old, other, new = (
             asyncio.ensure_future(it.client.check(asked))
             for asked in (question(0), question(0, "another id"), question(1))

@@ -10,7 +10,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.proto.errors import ErrorCode
@@ -31,9 +31,9 @@ class Process:
 
     def initialize(self, *had: ProducerIdAndEpoch) -> None:
         before = had[0] if had else (None, None)
-        answer = self.one.ask(InitProducerIdRequest(NAME, TIMEOUT_MS, *before))
-        assert isinstance(answer, ProducerAnswer) and answer.error is NONE
-        self.producer = ProducerIdAndEpoch(answer.producer_id, answer.producer_epoch)
+        result = self.one.ask(InitProducerIdRequest(NAME, TIMEOUT_MS, *before))
+        assert isinstance(result, ProducerResult) and result.error is NONE
+        self.producer = ProducerIdAndEpoch(result.producer_id, result.producer_epoch)
 
     def connect(self) -> ProducerSession:
         session = ProducerSession(NAME, self.producer, self.one.clock.now_ms)
@@ -49,12 +49,12 @@ class Process:
         assert self.one.ask(AddPartitionsRequest(NAME, *self.producer, (A,), client_version=2)) == (NONE,)
 
     def commit(self) -> ErrorCode:
-        answer = self.one.ask(EndTransactionRequest(NAME, *self.producer, commits=True, client_version=2))
-        assert isinstance(answer, ProducerAnswer)
-        if answer.error is NONE:
-            self.producer = ProducerIdAndEpoch(answer.producer_id, answer.producer_epoch)
+        result = self.one.ask(EndTransactionRequest(NAME, *self.producer, commits=True, client_version=2))
+        assert isinstance(result, ProducerResult)
+        if result.error is NONE:
+            self.producer = ProducerIdAndEpoch(result.producer_id, result.producer_epoch)
         self.one.finish()
-        return answer.error
+        return result.error
 
     def pass_time(self, milliseconds: int) -> str:
         """Returns the state after it."""

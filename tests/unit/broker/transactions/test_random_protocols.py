@@ -11,13 +11,13 @@ from typing import Final
 
 import pytest
 from harness.transactional_id import NAME, TransactionalId, errors_of
-from klamm.broker.transactions.decisions import Answer, Request
+from klamm.broker.transactions.decisions import Request, Response
 from klamm.broker.transactions.metadata import TransactionMetadata
 from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.proto.errors import ErrorCode
@@ -53,19 +53,19 @@ class Upgrading:
         else:
             one.fail_over(lost=self.random.randrange(4))
 
-    def ask(self, request: Request) -> Answer:
+    def ask(self, request: Request) -> Response:
         """Sends a request until it is decided. An answer may be lost, and the client closes its connection then."""
         while True:
             ticket = self.one.send(request)
             for _ in range(self.random.randrange(12)):
                 self.something_happens()
-            answer = self.one.answers.get(ticket)
-            if answer is None:
+            result = self.one.responses.get(ticket)
+            if result is None:
                 self.one.transaction.forget_ticket(ticket)
-            elif errors_of([answer]) == {ErrorCode.NONE} and self.random.random() < 0.8:
-                return answer
+            elif errors_of([result]) == {ErrorCode.NONE} and self.random.random() < 0.8:
+                return result
             else:
-                assert errors_of([answer]) <= {ErrorCode.NONE, *PASSING}, "T24, T29: it is the only producer"
+                assert errors_of([result]) <= {ErrorCode.NONE, *PASSING}, "T24, T29: it is the only producer"
 
     def last_decision(self) -> TransactionMetadata:
         """The last Prepare state that every replica in sync has."""
@@ -78,7 +78,7 @@ class Upgrading:
 def test_t29_each_transaction_ends_as_its_producer_was_told(seed: int, protocols: tuple[int, ...]) -> None:
     world = Upgrading(seed)
     producer = world.ask(InitProducerIdRequest(NAME, 10**9))
-    assert isinstance(producer, ProducerAnswer)
+    assert isinstance(producer, ProducerResult)
     for _ in range(20):
         protocol, commits = world.random.choice(protocols), world.random.random() < 0.6
         added = world.random.choices(PARTITIONS, k=3)
@@ -89,10 +89,10 @@ def test_t29_each_transaction_ends_as_its_producer_was_told(seed: int, protocols
         decision = world.last_decision()
         assert decision.partitions == set(added), "T2: this was about another transaction"
         assert decision.state.is_commit is commits, "T1: it was told otherwise"
-        assert isinstance(ended, ProducerAnswer)
+        assert isinstance(ended, ProducerResult)
         assert (ended == producer) is (protocol == 1)
         producer = ended
         if protocol == 1 and world.random.random() < 0.2:  # it begins again after an error
             following = world.ask(InitProducerIdRequest(NAME, 10**9, *identity))
-            assert isinstance(following, ProducerAnswer)
+            assert isinstance(following, ProducerResult)
             producer = following

@@ -18,13 +18,13 @@ from typing import Any, Final
 import pytest
 from harness.transactional_id import NAME, TransactionalId
 from klamm.broker.coordination.effects import Ticket
-from klamm.broker.transactions.decisions import Answer, Request
+from klamm.broker.transactions.decisions import Request, Response
 from klamm.broker.transactions.metadata import ProducerIdAndEpoch, TransactionState
 from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.broker.transactions.transaction import Markers
@@ -129,7 +129,7 @@ class World:
         self.one = TransactionalId(epoch_max=EPOCH_MAX, expiration_ms=expiration_ms)
         self.partitions = {partition: Partition() for partition in PARTITIONS}
         self.messages: list[Callable[[], None]] = []  # on their way
-        self.waiting: dict[Ticket, Callable[[Answer], None]] = {}
+        self.waiting: dict[Ticket, Callable[[Response], None]] = {}
         self.marked: set[TransactionPartition] = set()  # of those that the current markers are for
         self.producers: list[Producer] = []
         self.takes_over = takes_over
@@ -137,7 +137,7 @@ class World:
         self.transactions = 0
         self.results: dict[int, bool] = {}  # whether a transaction was committed, as its producer was told
         self.sent_commits: set[ProducerIdAndEpoch] = set()
-        self.ends: dict[tuple[ProducerIdAndEpoch, bool], ProducerAnswer] = {}
+        self.ends: dict[tuple[ProducerIdAndEpoch, bool], ProducerResult] = {}
         self.taken_over: list[tuple[int, ProducerIdAndEpoch]] = []  # states in the log by then, and the new producer
         self.next_producer_id: int | None = None  # while the controllers give none
         self.start_producer()
@@ -158,12 +158,12 @@ class World:
         self.producers.append(producer)
         self.proceed(producer, None)
 
-    def proceed(self, producer: Producer, answer: Any) -> None:
+    def proceed(self, producer: Producer, result: Any) -> None:
         """The producer gets an answer, and sends its next request."""
         assert producer.steps is not None
         producer.attempt += 1
         try:
-            producer.send = producer.steps.send(answer)
+            producer.send = producer.steps.send(result)
         except StopIteration:
             producer.steps, producer.send = None, lambda: None
         producer.send()
@@ -212,51 +212,51 @@ class World:
     def until_decided(self, me: Producer, request: Request) -> Generator[Callable[[], None], Any, Any]:
         """The id and epoch to go on with; None if the producer must give up."""
         while True:
-            answer = yield lambda: self.to_coordinator(me, request)
-            if answer is ErrorCode.REQUEST_TIMED_OUT:
+            result = yield lambda: self.to_coordinator(me, request)
+            if result is ErrorCode.REQUEST_TIMED_OUT:
                 continue
-            if answer.error is ErrorCode.TRANSACTION_ABORTABLE:
-                return answer.error
-            if answer.error is ErrorCode.NONE:
-                return ProducerIdAndEpoch(answer.producer_id, answer.producer_epoch)
-            if answer.error not in PASSING:
-                me.failed_with = answer.error
+            if result.error is ErrorCode.TRANSACTION_ABORTABLE:
+                return result.error
+            if result.error is ErrorCode.NONE:
+                return ProducerIdAndEpoch(result.producer_id, result.producer_epoch)
+            if result.error not in PASSING:
+                me.failed_with = result.error
                 return None
 
     # --- messages ---
 
-    def answer_to(self, producer: Producer) -> Callable[[Any], None]:
+    def response_to(self, producer: Producer) -> Callable[[Any], None]:
         """Where the answer to the current request goes. It may come too late."""
         attempt = producer.attempt
 
-        def arrived(answer: Any) -> None:
+        def arrived(result: Any) -> None:
             if producer.attempt == attempt:
-                self.proceed(producer, answer)
+                self.proceed(producer, result)
 
-        return lambda answer: self.messages.append(lambda: arrived(answer))
+        return lambda result: self.messages.append(lambda: arrived(result))
 
     def to_coordinator(self, producer: Producer, request: Request) -> None:
-        answer = self.answer_to(producer)
-        self.messages.append(lambda: self.ask(request, answer))
+        result = self.response_to(producer)
+        self.messages.append(lambda: self.ask(request, result))
 
-    def ask(self, request: Request, answer: Callable[[Answer], None]) -> None:
-        def checked(got: Answer) -> None:
-            if isinstance(got, ProducerAnswer) and got.error is ErrorCode.NONE:
+    def ask(self, request: Request, result: Callable[[Response], None]) -> None:
+        def checked(got: Response) -> None:
+            if isinstance(got, ProducerResult) and got.error is ErrorCode.NONE:
                 assert got.producer_epoch < EPOCH_MAX, "T22: a client got the highest epoch"
                 if isinstance(request, EndTransactionRequest):
                     ended = ProducerIdAndEpoch(request.producer_id, request.producer_epoch), request.commits
                     assert self.ends.setdefault(ended, got) == got, "T5: a repeated end got another answer"
-            answer(got)
+            result(got)
 
         self.waiting[self.one.send(request)] = checked
 
     def produce(self, producer: Producer, partition: TransactionPartition, record: Record) -> None:
-        answer, leader = self.answer_to(producer), self.partitions[partition]
+        result, leader = self.response_to(producer), self.partitions[partition]
 
         def arrived() -> None:
             guard = leader.guard(record.producer)
             if guard is None:
-                answer(leader.append(record, None))
+                result(leader.append(record, None))
                 return
             question = AddPartitionsRequest(NAME, *record.producer, (partition,), client_version=2)
             self.messages.append(
@@ -267,7 +267,7 @@ class World:
             (error,) = got
             if error is ErrorCode.PRODUCER_FENCED:
                 error = ErrorCode.INVALID_PRODUCER_EPOCH
-            answer(leader.append(record, guard) if error is ErrorCode.NONE else error)
+            result(leader.append(record, guard) if error is ErrorCode.NONE else error)
 
         self.messages.append(arrived)
 
@@ -353,9 +353,9 @@ class World:
 
     def collect(self) -> None:
         """Takes the answers of the coordinator."""
-        for ticket, answer in tuple(self.one.answers.items()):
-            del self.one.answers[ticket]
-            self.waiting.pop(ticket)(answer)
+        for ticket, result in tuple(self.one.responses.items()):
+            del self.one.responses[ticket]
+            self.waiting.pop(ticket)(result)
 
     def calm_down(self) -> None:
         """No more failures, and no new transactions. Everything that is on its way arrives."""

@@ -10,7 +10,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionPartition,
 )
 from klamm.broker.transactions.transaction import COMPLETION_SLOT_MS, HOLD_MS
@@ -22,30 +22,30 @@ TIMEOUT_MS = 60_000
 A, B = TransactionPartition("a", 0), TransactionPartition("b", 0)
 
 
-def init(had: ProducerAnswer | None = None) -> InitProducerIdRequest:
+def init(had: ProducerResult | None = None) -> InitProducerIdRequest:
     """`had`: what the producer got before."""
     before = (None, None) if had is None else (had.producer_id, had.producer_epoch)
     return InitProducerIdRequest(NAME, TIMEOUT_MS, *before, "app", "/10.0.0.1")
 
 
-def add(producer: ProducerAnswer, *partitions: TransactionPartition, protocol: int = 2) -> AddPartitionsRequest:
+def add(producer: ProducerResult, *partitions: TransactionPartition, protocol: int = 2) -> AddPartitionsRequest:
     return AddPartitionsRequest(
         NAME, producer.producer_id, producer.producer_epoch, partitions, client_version=protocol
     )
 
 
-def end(producer: ProducerAnswer, *, commits: bool = True, protocol: int = 2) -> EndTransactionRequest:
+def end(producer: ProducerResult, *, commits: bool = True, protocol: int = 2) -> EndTransactionRequest:
     return EndTransactionRequest(NAME, producer.producer_id, producer.producer_epoch, commits, protocol)
 
 
-def got(epoch: int, producer_id: int = 7) -> ProducerAnswer:
-    return ProducerAnswer(NONE, ProducerId(producer_id), ProducerEpoch(epoch))
+def got(epoch: int, producer_id: int = 7) -> ProducerResult:
+    return ProducerResult(NONE, ProducerId(producer_id), ProducerEpoch(epoch))
 
 
-def opened(one: TransactionalId) -> ProducerAnswer:
+def opened(one: TransactionalId) -> ProducerResult:
     """A producer with an open transaction in partition A."""
     producer = one.ask(init())
-    assert isinstance(producer, ProducerAnswer)
+    assert isinstance(producer, ProducerResult)
     assert one.ask(add(producer, A)) == (NONE,)
     return producer
 
@@ -82,8 +82,8 @@ def test_t4_t27_nobody_hears_of_a_decision_before_it_is_replicated() -> None:
     assert all(map(one.is_waiting, (ticket, repeated, fenced)))
     assert not one.markers
     one.replicate()
-    assert one.answers[ticket] == one.answers[repeated] == got(1)
-    assert one.answers[fenced] == (ErrorCode.PRODUCER_FENCED,)
+    assert one.responses[ticket] == one.responses[repeated] == got(1)
+    assert one.responses[fenced] == (ErrorCode.PRODUCER_FENCED,)
     assert len(one.markers) == 1
 
 
@@ -96,7 +96,7 @@ def test_the_next_transaction_begins_with_the_completion_of_the_last_one_in_one_
     batches = len(one.log)
     one.deliver_markers()
     one.replicate()
-    assert one.answers[ticket] == (NONE,)
+    assert one.responses[ticket] == (NONE,)
     assert one.titles()[-2:] == ["CompleteCommit", "Ongoing"]
     assert len(one.log) == batches + 1
 
@@ -136,7 +136,7 @@ def test_a_request_does_not_wait_long_for_the_transaction_before_it() -> None:
     one.pass_time(HOLD_MS - 1)
     assert one.is_waiting(ticket)
     one.pass_time(1)
-    assert one.answers[ticket] == (ErrorCode.CONCURRENT_TRANSACTIONS,)
+    assert one.responses[ticket] == (ErrorCode.CONCURRENT_TRANSACTIONS,)
     one.finish()
     assert one.titles()[-1] == "CompleteCommit"
 
@@ -157,7 +157,7 @@ def test_t2_a_repeated_end_of_protocol_1_does_not_end_the_next_transaction() -> 
     following = one.send(add(producer, B, protocol=1))
     repeated = one.send(end(producer, protocol=1))
     one.finish()
-    assert (one.answers[following], one.answers[repeated]) == ((NONE,), producer)
+    assert (one.responses[following], one.responses[repeated]) == ((NONE,), producer)
     assert one.titles()[-1] == "Ongoing"
 
 
@@ -171,11 +171,11 @@ def test_another_producer_waits_until_the_transaction_before_it_is_aborted() -> 
     one.replicate()
     assert one.is_waiting(ticket)
     assert one.markers[0].commits is False
-    assert one.ask(end(old)) == ProducerAnswer(ErrorCode.PRODUCER_FENCED)
+    assert one.ask(end(old)) == ProducerResult(ErrorCode.PRODUCER_FENCED)
     one.finish()
-    assert one.answers[ticket] == got(2)
+    assert one.responses[ticket] == got(2)
     for request in (end(old), end(old, commits=False), init(old)):
-        assert one.ask(request) == ProducerAnswer(ErrorCode.PRODUCER_FENCED)
+        assert one.ask(request) == ProducerResult(ErrorCode.PRODUCER_FENCED)
 
 
 def test_a_producer_that_begins_again_in_an_open_transaction_is_not_fenced() -> None:
@@ -183,10 +183,10 @@ def test_a_producer_that_begins_again_in_an_open_transaction_is_not_fenced() -> 
     old = opened(one)
     ticket = one.send(init(old))
     one.finish()
-    assert one.answers[ticket] == got(1)
+    assert one.responses[ticket] == got(1)
     assert one.ask(init(old)) == got(1)  # the answer was lost
     assert one.ask(add(got(1), A)) == (NONE,)
-    assert one.ask(init(old)) == ProducerAnswer(ErrorCode.PRODUCER_FENCED)  # too late: it has gone on
+    assert one.ask(init(old)) == ProducerResult(ErrorCode.PRODUCER_FENCED)  # too late: it has gone on
     assert one.titles()[-1] == "Ongoing"
 
 
@@ -197,8 +197,8 @@ def test_a_refused_write_changes_nothing() -> None:
     one = TransactionalId()
     producer = opened(one)
     one.refusal = ErrorCode.NOT_ENOUGH_REPLICAS
-    assert one.ask(end(producer)) == ProducerAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-    assert one.ask(init()) == ProducerAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    assert one.ask(end(producer)) == ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    assert one.ask(init()) == ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     one.refusal = None
     assert one.ask(end(producer)) == got(1)
 
@@ -206,7 +206,7 @@ def test_a_refused_write_changes_nothing() -> None:
 def test_a_refused_first_record_leaves_nothing_behind() -> None:
     one = TransactionalId()
     one.refusal = ErrorCode.NOT_ENOUGH_REPLICAS
-    assert one.ask(init()) == ProducerAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    assert one.ask(init()) == ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     assert one.transaction.is_gone
 
 
@@ -215,7 +215,7 @@ def test_a_decision_of_unknown_outcome_is_settled_without_anybody_asking() -> No
     producer = opened(one)
     ticket = one.send(end(producer))
     one.lose_outcome()
-    assert one.answers[ticket] == ProducerAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    assert one.responses[ticket] == ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     assert not one.markers
     one.pass_time(1_000)
     one.finish()
@@ -228,11 +228,11 @@ def test_a_repeated_request_settles_what_it_rests_on() -> None:
     producer = opened(one)
     ticket = one.send(add(producer, B))
     one.lose_outcome()
-    assert one.answers[ticket] == (ErrorCode.COORDINATOR_NOT_AVAILABLE,)
+    assert one.responses[ticket] == (ErrorCode.COORDINATOR_NOT_AVAILABLE,)
     again = one.send(add(producer, B))
     assert one.is_waiting(again)  # it is in this log, and may not be in the next one
     one.replicate()
-    assert one.answers[again] == (NONE,)
+    assert one.responses[again] == (NONE,)
 
 
 def test_the_completion_is_repeated_until_the_log_takes_it() -> None:
@@ -241,7 +241,7 @@ def test_the_completion_is_repeated_until_the_log_takes_it() -> None:
     one.refusal = ErrorCode.NOT_ENOUGH_REPLICAS
     waiting = one.send(add(got(1), A))
     one.deliver_markers()
-    assert one.answers[waiting] == (ErrorCode.COORDINATOR_NOT_AVAILABLE,)
+    assert one.responses[waiting] == (ErrorCode.COORDINATOR_NOT_AVAILABLE,)
     one.pass_time(5_000)
     one.refusal = None
     one.pass_time(5_000)
@@ -276,7 +276,7 @@ def test_a_new_coordinator_sends_the_markers_again() -> None:
 def test_t5_a_new_coordinator_knows_repeated_requests() -> None:
     one = TransactionalId()
     first = one.ask(init())
-    assert isinstance(first, ProducerAnswer)
+    assert isinstance(first, ProducerResult)
     assert one.ask(init(first)) == got(1)
     one.fail_over()
     assert one.ask(init(first)) == got(1)
@@ -290,10 +290,10 @@ def test_t5_a_new_coordinator_knows_repeated_requests() -> None:
 def test_an_empty_abort_is_completed_by_the_next_coordinator_too() -> None:
     one = TransactionalId()
     producer = one.ask(init())
-    assert isinstance(producer, ProducerAnswer)
+    assert isinstance(producer, ProducerResult)
     ticket = one.send(end(producer, commits=False))
     one.replicate_next()
-    assert one.answers[ticket] == got(1)
+    assert one.responses[ticket] == got(1)
     one.fail_over(lost=1)
     one.finish()
     assert one.titles() == ["Empty", "PrepareAbort", "CompleteAbort"]
@@ -320,7 +320,7 @@ def test_a_transaction_ends_at_its_time_out_and_its_producer_goes_on(
     assert "transactional_id='payments'" in caplog.text and "held_back=a-0" in caplog.text
     assert moves or "client_id='app' host=/10.0.0.1" in caplog.text
     assert one.ask(add(producer, B)) == (ErrorCode.PRODUCER_FENCED,)
-    assert one.ask(end(producer)) == ProducerAnswer(ErrorCode.TRANSACTION_ABORTABLE)
+    assert one.ask(end(producer)) == ProducerResult(ErrorCode.TRANSACTION_ABORTABLE)
     assert one.ask(end(producer, commits=False)) == got(1)
     assert one.ask(add(got(1), B)) == (NONE,)
 
@@ -330,7 +330,7 @@ def test_t28_the_time_of_a_transaction_begins_with_its_first_partition_and_a_jum
 ):
     one = TransactionalId()
     producer = one.ask(init())
-    assert isinstance(producer, ProducerAnswer)
+    assert isinstance(producer, ProducerResult)
     one.pass_time(TIMEOUT_MS)
     one.ask(add(producer, A))
     one.pass_time(TIMEOUT_MS - 1)
@@ -363,7 +363,7 @@ def test_an_unused_id_is_forgotten_and_begins_anew() -> None:
     one.pass_time(1_000)
     one.replicate()
     assert one.transaction.is_gone
-    assert one.ask(end(got(1))) == ProducerAnswer(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+    assert one.ask(end(got(1))) == ProducerResult(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     assert one.ask(init()) == got(0, producer_id=8)
 
 
@@ -411,7 +411,7 @@ def test_t22_no_client_gets_the_last_epoch() -> None:
     assert one.markers[0].producer == (7, 2)
     following = one.send(add(got(0, producer_id=8), B))
     one.finish()
-    assert one.answers[following] == (NONE,)
+    assert one.responses[following] == (NONE,)
 
 
 def test_the_last_end_of_a_producer_id_is_known_again() -> None:
@@ -425,20 +425,20 @@ def test_the_last_end_of_a_producer_id_is_known_again() -> None:
     one.finish()
     one.fail_over()
     assert one.ask(end(got(1))) == got(0, producer_id=8)
-    assert one.ask(end(got(1), commits=False)) == ProducerAnswer(ErrorCode.INVALID_TXN_STATE)
+    assert one.ask(end(got(1), commits=False)) == ProducerResult(ErrorCode.INVALID_TXN_STATE)
 
 
 def test_without_a_new_producer_id_a_client_asks_again_and_a_time_out_does_not_wait() -> None:
     one = TransactionalId(epoch_max=1)
     producer = opened(one)
     one.next_producer_id = None
-    assert one.ask(end(producer)) == ProducerAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    assert one.ask(end(producer)) == ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     one.pass_time(TIMEOUT_MS)
     one.finish()
     assert one.titles()[-1] == "PrepareAbort"  # the partitions have their markers, and the client has no id yet
     ticket = one.send(end(producer, commits=False))
     one.pass_time(HOLD_MS)
-    assert one.answers[ticket] == ProducerAnswer(ErrorCode.CONCURRENT_TRANSACTIONS)
+    assert one.responses[ticket] == ProducerResult(ErrorCode.CONCURRENT_TRANSACTIONS)
     one.next_producer_id = 9
     one.pass_time(1_000)
     one.finish()

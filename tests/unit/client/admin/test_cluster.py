@@ -96,7 +96,7 @@ def test_what_a_broker_does_not_know_is_named() -> None:
 
 def test_a_change_whose_answer_was_lost_is_carried_out_once() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
-        cluster.lost_answers = 2
+        cluster.lost_responses = 2
         (created,) = await admin.create_topics([NewTopic("new", 3)])
         assert (created.name, created.num_partitions) == ("new", 3)
         with pytest.raises(TopicAlreadyExistsError):

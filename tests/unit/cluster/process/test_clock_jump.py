@@ -129,6 +129,6 @@ def test_rule_28_a_controller_whose_clock_was_set_back_goes_on_where_it_was() ->
         assert state.image.end_offset >= before.image.end_offset
         assert state.image.controller_epoch == 1
         # The same request at another time gets its first answer again.
-        again, answer = _apply(state, create, time_ms - 1)
-        assert answer == response
+        again, result = _apply(state, create, time_ms - 1)
+        assert result == response
         assert again.image == state.image

@@ -43,7 +43,7 @@ def test_an_answer_that_nobody_waits_for_is_news_and_no_error() -> None:
     record = of_grpc(RuntimeError('Failed "execute_batch": (<SendMessageOperation>,)'))
     assert is_to_be_told(record) == logging.getLogger().isEnabledFor(logging.INFO)
     text = LineFormatter("broker-1").format(record)
-    assert text.endswith("grpc_answer_not_sent method=/klamm.v1.Broker/GetMetadata")
+    assert text.endswith("grpc_response_not_sent method=/klamm.v1.Broker/GetMetadata")
     assert " INFO " in text
     record = of_grpc(RuntimeError("Failed grpc_call_start_batch: 8"))
     assert is_to_be_told(record)

@@ -24,8 +24,8 @@ raise_open_files_limit()
 raise_open_files_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 """
-    answer = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    soft, hard = answer.stdout.split()
+    response = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    soft, hard = response.stdout.split()
     assert soft == hard
     assert int(soft) > 256
 

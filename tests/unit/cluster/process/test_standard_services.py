@@ -122,10 +122,10 @@ def test_reflection_by_the_new_name_and_of_what_does_not_exist() -> None:
                 request_serializer=reflection_pb2.ServerReflectionRequest.SerializeToString,
                 response_deserializer=reflection_pb2.ServerReflectionResponse.FromString,
             )(iter(requests))
-            answers = [answer async for answer in old]
-            assert [answer async for answer in new] == answers
-        assert [answer.original_request for answer in answers] == requests
-        assert [answer.WhichOneof("message_response") for answer in answers] == [
+            responses = [response async for response in old]
+            assert [response async for response in new] == responses
+        assert [response.original_request for response in responses] == requests
+        assert [response.WhichOneof("message_response") for response in responses] == [
             "list_services_response",
             "file_descriptor_response",
             "error_response",
@@ -133,6 +133,6 @@ def test_reflection_by_the_new_name_and_of_what_does_not_exist() -> None:
             "error_response",
             "error_response",
         ]
-        assert answers[2].error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
+        assert responses[2].error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
     run(test)

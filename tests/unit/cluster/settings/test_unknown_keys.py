@@ -48,7 +48,7 @@ def refusal(definition: ConfigDefinition, *names: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("name", "answer"),
+    ("name", "response"),
     [
         ("num.partitions", "num.partitions: this applies to the whole cluster; set it in the controllers' files"),
         ("default.replication.factor", "default.replication.factor: this applies to the whole cluster; set it"),
@@ -61,19 +61,19 @@ def refusal(definition: ConfigDefinition, *names: str) -> str:
         ("log.dirz", "unknown key 'log.dirz'; did you mean 'log.dirs'?"),
     ],
 )
-def test_a_broker_says_what_holds_in_place_of_the_nearest_name(name: str, answer: str) -> None:
-    assert refusal(BROKER_DEFINITION, name).startswith(answer)
+def test_a_broker_says_what_holds_in_place_of_the_nearest_name(name: str, response: str) -> None:
+    assert refusal(BROKER_DEFINITION, name).startswith(response)
 
 
 @pytest.mark.parametrize(
-    ("name", "answer"),
+    ("name", "response"),
     [
         ("log.segment.bytes", "log.segment.bytes: this is a setting of brokers; remove it from this file"),
         ("log.retention.hours", "this is a setting of brokers"),
     ],
 )
-def test_a_controller_does_so_too(name: str, answer: str) -> None:
-    assert answer in refusal(CONTROLLER_DEFINITION, name)
+def test_a_controller_does_so_too(name: str, response: str) -> None:
+    assert response in refusal(CONTROLLER_DEFINITION, name)
 
 
 def test_all_keys_are_told_at_once_and_those_without_a_meaning_together() -> None:
@@ -101,6 +101,6 @@ def test_each_role_knows_the_keys_of_the_other() -> None:
     """Keys of the other role are recognized by prefix: a new key may need an entry in unknown_keys.py."""
     for own, other in ((BROKER_DEFINITION, CONTROLLER_DEFINITION), (CONTROLLER_DEFINITION, BROKER_DEFINITION)):
         for name in translated(own, *(other.keys.keys() - own.keys.keys() - LISTENERS.keys())).keys() - own.keys.keys():
-            answer = refusal(own, name)
-            assert "unknown key" not in answer, answer
-            assert "does not have this setting" not in answer, answer
+            response = refusal(own, name)
+            assert "unknown key" not in response, response
+            assert "does not have this setting" not in response, response

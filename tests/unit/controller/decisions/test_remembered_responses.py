@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.controller.decisions import remembered_responses as module
-from klamm.controller.decisions.remembered_responses import RememberedAnswers
+from klamm.controller.decisions.remembered_responses import RememberedResponses
 
 
-def filled(count: int, size: int = 4) -> RememberedAnswers:
-    return RememberedAnswers.of((number.to_bytes(4, "big"), b"r" * size) for number in range(count))
+def filled(count: int, size: int = 4) -> RememberedResponses:
+    return RememberedResponses.of((number.to_bytes(4, "big"), b"r" * size) for number in range(count))
 
 
 def test_what_was_remembered_is_found_and_older_states_do_not_change() -> None:
     before = filled(3)
-    after = before.with_answer(b"new", b"answer")
+    after = before.with_response(b"new", b"answer")
     assert after.get(b"new") == b"answer"
     assert before.get(b"new") is None
     assert (len(before), len(after)) == (3, 4)
@@ -23,21 +23,21 @@ def test_what_was_remembered_is_found_and_older_states_do_not_change() -> None:
 
 
 def test_the_oldest_go_first() -> None:
-    answers = filled(module.ANSWERS_MAX + 500)
-    assert len(answers) == module.ANSWERS_MAX
-    assert answers.get((499).to_bytes(4, "big")) is None
-    assert answers.get((500).to_bytes(4, "big")) is not None
-    assert next(iter(answers))[0] == (500).to_bytes(4, "big")
+    responses = filled(module.RESPONSES_MAX + 500)
+    assert len(responses) == module.RESPONSES_MAX
+    assert responses.get((499).to_bytes(4, "big")) is None
+    assert responses.get((500).to_bytes(4, "big")) is not None
+    assert next(iter(responses))[0] == (500).to_bytes(4, "big")
 
 
 def test_large_answers_push_out_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "ANSWERS_BYTES_MAX", 100)
-    answers = filled(50, size=16)  # 20 bytes each
-    assert len(answers) == 5
-    assert answers.size_bytes == 100
-    answers = answers.with_answer(b"huge", b"x" * 100)
-    assert len(answers) == 0
-    assert answers.size_bytes == 0
+    monkeypatch.setattr(module, "RESPONSES_BYTES_MAX", 100)
+    responses = filled(50, size=16)  # 20 bytes each
+    assert len(responses) == 5
+    assert responses.size_bytes == 100
+    responses = responses.with_response(b"huge", b"x" * 100)
+    assert len(responses) == 0
+    assert responses.size_bytes == 0
 
 
 @given(
@@ -46,14 +46,14 @@ def test_large_answers_push_out_more(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_a_restored_controller_forgets_at_the_same_time(sizes: list[int], cut: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(module, "ANSWERS_MAX", 12)
-        patch.setattr(module, "ANSWERS_BYTES_MAX", 200)
+        patch.setattr(module, "RESPONSES_MAX", 12)
+        patch.setattr(module, "RESPONSES_BYTES_MAX", 200)
         patch.setattr(module, "_PIECE_SIZE", 5)
         pairs = [(number.to_bytes(2, "big"), b"x" * size) for number, size in enumerate(sizes)]
-        live = RememberedAnswers.of(pairs[:cut])
-        restored = RememberedAnswers.of(live)
+        live = RememberedResponses.of(pairs[:cut])
+        restored = RememberedResponses.of(live)
         for pair in pairs[cut:]:
-            live, restored = live.with_answer(*pair), restored.with_answer(*pair)
+            live, restored = live.with_response(*pair), restored.with_response(*pair)
         assert live == restored
         assert (live.count, live.size_bytes) == (restored.count, restored.size_bytes)
         assert live.count == len(list(live)) <= 12

@@ -139,9 +139,9 @@ def test_not_controller_is_not_remembered() -> None:
 
 def test_without_a_request_id_nothing_is_remembered() -> None:
     cluster = cluster_of(1)
-    known = len(cluster.state.answers)
+    known = len(cluster.state.responses)
     cluster.send(Command(controller_epoch=1, delete_topics=pb.DeleteTopicsCommand()))
-    assert len(cluster.state.answers) == known
+    assert len(cluster.state.responses) == known
 
 
 # --- totality ------------------------------------------------------------------------------------------------------

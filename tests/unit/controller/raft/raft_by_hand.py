@@ -74,12 +74,12 @@ class Node:
         assert self.core.role is RaftRole.LEADER
 
     def ack(self, sender: int, *, term: int | None = None, next_index: int | None = None) -> None:
-        answer = NextNodeIndex(
+        response = NextNodeIndex(
             term=self.core.term if term is None else term,
             next_node_index=self.core.last_index + 1 if next_index is None else next_index,
             success=True,
         )
-        self.receive(sender, next_node_index=answer)
+        self.receive(sender, next_node_index=response)
 
     @property
     def log(self) -> list[Entry]:

@@ -10,7 +10,7 @@ import pytest
 from klamm.cluster.invariant import InvariantError
 from klamm.controller.raft.codec import MalformedRaftMessageError, decode_append, decode_part
 from klamm.controller.raft.contract import Entry
-from klamm.controller.raft.filter import Answer, Append, Deliver, covers_snapshot, filter_append
+from klamm.controller.raft.filter import Append, Deliver, Response, covers_snapshot, filter_append
 from klamm.proto.raft_pb2 import AppendEntries, InstallSnapshot, RaftEntry
 
 
@@ -35,7 +35,7 @@ def append(previous: int | None, previous_term: int, terms: str = "", commit: in
     return Append(term, commit, previous, previous_term, tuple(entries))
 
 
-def new_terms(verdict: Deliver | Answer) -> tuple[int | None, str]:
+def new_terms(verdict: Deliver | Response) -> tuple[int | None, str]:
     """The index at which the library continues, and the terms of the entries that it gets."""
     assert isinstance(verdict, Deliver)
     return verdict.append.previous_index, "".join(str(entry[2]) for entry in verdict.append.entries)
@@ -59,19 +59,24 @@ def test_what_is_new_is_delivered(log: str, commit_index: int, message: Append, 
 @pytest.mark.parametrize(
     ("log", "commit_index", "message", "expected"),
     [
-        ("0111", 1, append(4, 1, commit=9), Answer(5, success=True, reset=False, commit_index=4)),
-        ("0111", 1, append(2, 1, commit=9), Answer(3, success=True, reset=False, commit_index=2)),  # 3, 4 may be stale
-        ("0111", 1, append(1, 0, "11", commit=9), Answer(4, success=True, reset=False, commit_index=3)),
-        ("0111", 1, append(1, 0, "11", commit=2), Answer(4, success=True, reset=False, commit_index=2)),
-        ("0111", 3, append(1, 0, "1", commit=9), Answer(3, success=True, reset=False, commit_index=3)),
-        ("0111", 1, append(6, 1, "1"), Answer(5, success=False, reset=True, commit_index=1)),  # a gap
-        ("0111", 1, append(4, 2, "2"), Answer(2, success=False, reset=True, commit_index=1)),  # term 1 begins at 2
-        ("0111", 3, append(4, 2, "2"), Answer(4, success=False, reset=True, commit_index=3)),
-        ("0111", 1, append(None, 0), Answer(5, success=False, reset=True, commit_index=1)),
+        ("0111", 1, append(4, 1, commit=9), Response(5, success=True, reset=False, commit_index=4)),
+        (
+            "0111",
+            1,
+            append(2, 1, commit=9),
+            Response(3, success=True, reset=False, commit_index=2),
+        ),  # 3, 4 may be stale
+        ("0111", 1, append(1, 0, "11", commit=9), Response(4, success=True, reset=False, commit_index=3)),
+        ("0111", 1, append(1, 0, "11", commit=2), Response(4, success=True, reset=False, commit_index=2)),
+        ("0111", 3, append(1, 0, "1", commit=9), Response(3, success=True, reset=False, commit_index=3)),
+        ("0111", 1, append(6, 1, "1"), Response(5, success=False, reset=True, commit_index=1)),  # a gap
+        ("0111", 1, append(4, 2, "2"), Response(2, success=False, reset=True, commit_index=1)),  # term 1 begins at 2
+        ("0111", 3, append(4, 2, "2"), Response(4, success=False, reset=True, commit_index=3)),
+        ("0111", 1, append(None, 0), Response(5, success=False, reset=True, commit_index=1)),
     ],
 )
 def test_what_is_held_or_does_not_fit_is_answered(
-    log: str, commit_index: int, message: Append, expected: Answer
+    log: str, commit_index: int, message: Append, expected: Response
 ) -> None:
     assert filter_append(message, Log(log), commit_index) == expected
 
@@ -79,7 +84,7 @@ def test_what_is_held_or_does_not_fit_is_answered(
 def test_entries_that_a_snapshot_covers_are_skipped() -> None:
     log = Log("1111", first_index=10)
     assert new_terms(filter_append(append(3, 1, "1" * 11), log, 12)) == (13, "1")
-    assert filter_append(append(3, 1, "11"), log, 12) == Answer(6, success=True, reset=False, commit_index=12)
+    assert filter_append(append(3, 1, "11"), log, 12) == Response(6, success=True, reset=False, commit_index=12)
 
 
 @pytest.mark.parametrize("message", [append(1, 0, "22"), append(2, 2, "2"), append(1, 0, "2222"), append(3, 2)])

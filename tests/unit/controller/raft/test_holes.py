@@ -70,8 +70,8 @@ def test_row_01_entries_terms_and_votes_are_synced(tmp_path: Path, monkeypatch: 
 
 def test_row_01_a_power_cut_takes_nothing_that_was_acked() -> None:
     node = Node()
-    answers = node.append(entries(2, 5), (1, 0), commit=1)
-    assert answers[-1][1].next_node_index.next_node_index == 6
+    responses = node.append(entries(2, 5), (1, 0), commit=1)
+    assert responses[-1][1].next_node_index.next_node_index == 6
     node.disk.lose_power()
     assert Node(disk=node.disk).log == node.log
 
@@ -199,9 +199,9 @@ def test_row_04_a_late_append_cuts_nothing() -> None:
 def test_row_04_a_conflict_is_cut_where_it_begins() -> None:
     node = Node()
     node.append(entries(2, 10), (1, 0), commit=4)
-    answers = node.append(entries(5, 6, 1) + entries(7, 8, 2), (4, 1), commit=4, term=2)
+    responses = node.append(entries(5, 6, 1) + entries(7, 8, 2), (4, 1), commit=4, term=2)
     assert node.log[4:] == entries(5, 6, 1) + entries(7, 8, 2)
-    assert answers[-1][1].next_node_index.next_node_index == 9
+    assert responses[-1][1].next_node_index.next_node_index == 9
 
 
 # Found beside row 4: the commit index passes the entries that were compared.
@@ -390,13 +390,13 @@ def test_row_08_a_bad_command_is_an_answer_and_a_bug_stops_the_node(monkeypatch:
 
     node = Node(machine=Machine())
     node.lead()
-    answers: list[bytes | Exception] = []
+    responses: list[bytes | Exception] = []
     for command in (b"bad", b"good"):
-        node.core.propose(command, answers.append)
+        node.core.propose(command, responses.append)
     node.core.step()
     node.ack(1)
-    assert answers == [b"error: bad", b"error: good"]
-    node.core.propose(b"bug", answers.append)
+    assert responses == [b"error: bad", b"error: good"]
+    node.core.propose(b"bug", responses.append)
     node.core.step()
     with pytest.raises(ValueError, match="bug"):
         node.ack(1)  # RaftNode stops the node here: see test_node.py
@@ -442,11 +442,11 @@ def test_row_10_who_proposed_is_told_that_the_outcome_is_unknown(monkeypatch: py
 
     node = Node()
     node.lead()
-    answers: list[bytes | Exception] = []
-    node.core.propose(b"x", answers.append)
+    responses: list[bytes | Exception] = []
+    node.core.propose(b"x", responses.append)
     node.core.step()
     node.append([], (1, 0), commit=1, term=9)
-    assert [type(answer) for answer in answers] == [OutcomeUnknownError]
+    assert [type(response) for response in responses] == [OutcomeUnknownError]
 
 
 # Row 11: snapshots fork the process.
@@ -573,10 +573,10 @@ def test_an_old_snapshot_takes_no_newer_entries_away() -> None:
     for commit in (3, 10):
         node = Node()
         node.append(entries(2, 10), (1, 0), commit=commit)
-        answers = node.receive(1, install_snapshot=late)
+        responses = node.receive(1, install_snapshot=late)
         assert node.log[-1][1] == 10
         assert node.core.commit_index == max(commit, 6)
-        assert answers[-1][1].next_node_index.success
+        assert responses[-1][1].next_node_index.success
 
 
 # Beyond the table: importing the library breaks socket.inet_ntop for the whole process on any system but Windows.

@@ -154,20 +154,20 @@ def test_a_leader_admits_a_learner_once_a_fresh_entry_is_acked_by_all() -> None:
     node.ack(1)
     known = node.core.last_index
 
-    def learner_answers(next_index: int) -> list[int]:
-        answer = NextNodeIndex(term=node.core.term, next_node_index=next_index, success=True, learner_id=42)
-        node.receive(2, next_node_index=answer)
+    def learner_responses(next_index: int) -> list[int]:
+        response = NextNodeIndex(term=node.core.term, next_node_index=next_index, success=True, learner_id=42)
+        node.receive(2, next_node_index=response)
         node.clock.now_ms += 500
         sent = node.core.step()
         return [message.append_entries.admit_learner_id for node_id, message in sent if node_id == 2]
 
-    assert learner_answers(known + 1) == [0]
+    assert learner_responses(known + 1) == [0]
     assert node.core.last_index == known + 1  # the target
-    assert learner_answers(known + 2) == [0]
+    assert learner_responses(known + 2) == [0]
     assert node.core.commit_index == known  # a learner does not count
     node.ack(1)
     assert node.core.commit_index == known + 1
-    assert 42 in learner_answers(known + 2)
+    assert 42 in learner_responses(known + 2)
 
 
 def test_a_learner_is_admitted_by_its_own_id_alone() -> None:
@@ -185,8 +185,8 @@ def test_a_learner_is_admitted_by_its_own_id_alone() -> None:
             entries=[RaftEntry(command=b"\x00x", index=index, term=3)],
             admit_learner_id=learner_id,
         )
-        (_, answer), *_ = node.receive(1, append_entries=message)
-        return answer.next_node_index.learner_id == 42
+        (_, response), *_ = node.receive(1, append_entries=message)
+        return response.next_node_index.learner_id == 42
 
     assert append(0, 2)
     assert append(41, 3)

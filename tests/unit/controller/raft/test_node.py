@@ -46,8 +46,8 @@ def test_commands_are_applied_on_every_node_and_answered(tmp_path: Path) -> None
         await quorum.start()
         leader = await quorum.leader()
         assert await leader.propose(b"one", timeout_ms=5_000) == b"done one"
-        answers = await asyncio.gather(*(leader.propose(b"c%d" % n, timeout_ms=10_000) for n in range(300)))
-        assert answers == [b"done c%d" % n for n in range(300)]
+        responses = await asyncio.gather(*(leader.propose(b"c%d" % n, timeout_ms=10_000) for n in range(300)))
+        assert responses == [b"done c%d" % n for n in range(300)]
         assert await leader.propose(b"", timeout_ms=5_000) == b""
         await quorum.until(lambda: all(n.last_applied == leader.last_index for n in quorum.nodes.values()), "lag")
         histories = [machine.applied for machine in quorum.machines.values()]
@@ -423,8 +423,8 @@ def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
         with pytest.raises(ValueError, match="the limit is"):
             await leader.propose(bytes(COMMAND_BYTES_MAX + 1), timeout_ms=1_000)
         large = b"x" * COMMAND_BYTES_MAX
-        answers = await asyncio.gather(*(leader.propose(large, timeout_ms=20_000) for _ in range(3)))
-        assert answers == [b"done " + large] * 3
+        responses = await asyncio.gather(*(leader.propose(large, timeout_ms=20_000) for _ in range(3)))
+        assert responses == [b"done " + large] * 3
 
     patient = RaftConfig(
         election_timeout_ms_min=10_000, election_timeout_ms_max=20_000, leader_fallback_timeout_ms=10_000

@@ -93,8 +93,8 @@ def test_a_follower_knows_its_leader(node: Node) -> None:
     """Nor does it help another node to win an election."""
     node.append(entries(2, 2), (1, 0), 2)
     request = RequestVote(term=9, last_log_index=9, last_log_term=9, pre_vote=True)
-    ((_, answer),) = node.receive(2, request_vote=request)
-    assert answer.vote_granted.refused
+    ((_, response),) = node.receive(2, request_vote=request)
+    assert response.vote_granted.refused
     node.clock.now_ms += CONFIG.election_timeout_ms_min + 1
     assert [
         message.vote_granted.refused

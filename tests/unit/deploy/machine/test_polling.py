@@ -18,8 +18,8 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 
 def test_a_cheap_question_is_asked_again_soon(pauses: list[float]) -> None:
-    answers = iter([0, 0, 7])
-    assert polling.poll(lambda: next(answers), deadline=60) == 7
+    responses = iter([0, 0, 7])
+    assert polling.poll(lambda: next(responses), deadline=60) == 7
     assert pauses == [polling.PAUSE_SECONDS_MIN] * 2
 
 

@@ -16,7 +16,7 @@ from grpc_health.v1.health import aio as health
 from klamm.proto.errors import ERROR_CODE_KEY
 from klamm.proto.transport import channels
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 OPENS = re.compile(r"\b(insecure|secure)_channel\(|\badd_(insecure|secure)_port\(|\bgrpc\.(aio\.)?server\(")
 
 
@@ -49,11 +49,11 @@ def test_every_channel_reaches_every_server(new_server: Callable[[], Any]) -> No
                 channels.raft_channel,
             ):
                 async with open_channel(address) as channel:
-                    answer = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
-                    assert answer.status == health_pb2.HealthCheckResponse.SERVING
+                    response = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
+                    assert response.status == health_pb2.HealthCheckResponse.SERVING
             with channels.observer_channel(address) as blocking:
-                answer = await asyncio.to_thread(health_pb2_grpc.HealthStub(blocking).Check, request, timeout=20)
-                assert answer.status == health_pb2.HealthCheckResponse.SERVING
+                response = await asyncio.to_thread(health_pb2_grpc.HealthStub(blocking).Check, request, timeout=20)
+                assert response.status == health_pb2.HealthCheckResponse.SERVING
         finally:
             await server.stop(None)
 

@@ -18,7 +18,7 @@ from klamm.cluster.settings.node_network_keys import network_with_certificates
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import (
     BrokerHeartbeat,
-    BrokerHeartbeatAnswer,
+    BrokerHeartbeatResponse,
     DescribeQuorumRequest,
     DescribeQuorumResponse,
     FollowMetadataRequest,
@@ -60,10 +60,10 @@ class Servicer(ControllerServicer, RaftServicer, ReplicationServicer):
 
     async def BrokerSession(
         self, request_iterator: AsyncIterator[BrokerHeartbeat], context: Any
-    ) -> AsyncIterator[BrokerHeartbeatAnswer]:
+    ) -> AsyncIterator[BrokerHeartbeatResponse]:
         async for heartbeat in request_iterator:
             self.heard.append(heartbeat.broker_id)
-            yield BrokerHeartbeatAnswer()
+            yield BrokerHeartbeatResponse()
 
     async def Exchange(self, request_iterator: AsyncIterator[RaftMessage], context: Any) -> RaftStreamEnd:
         async for message in request_iterator:

@@ -49,8 +49,8 @@ def test_nodes_find_each_other_and_a_second_one_does_not_take_the_place_of_the_f
                 channels.raft_channel,
             ):
                 async with open_channel(ADDRESS, network) as channel:
-                    answer = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
-                    assert answer.status == health_pb2.HealthCheckResponse.SERVING
+                    response = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
+                    assert response.status == health_pb2.HealthCheckResponse.SERVING
             with channels.observer_channel(ADDRESS, network) as blocking:
                 await asyncio.to_thread(health_pb2_grpc.HealthStub(blocking).Check, request, timeout=20)
             with pytest.raises(SocketDirectoryError, match="another process listens there"):

@@ -13,11 +13,11 @@ from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig
 from klamm.broker.groups.group_request import (
     GroupState,
     HeartbeatRequest,
-    JoinAnswer,
-    LeaveAnswer,
+    JoinResult,
     LeaveRequest,
+    LeaveResult,
     LeavingMember,
-    SyncAnswer,
+    SyncResult,
 )
 from klamm.proto.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from klamm.proto.errors import ErrorCode
@@ -31,33 +31,33 @@ def subscription(owned: Iterable[int] = (), **fields: Any) -> bytes:
     return ConsumerProtocolSubscription(**{"topics": ("t",), "owned_partitions": partitions} | fields).encode()
 
 
-def join(test: GroupUnderTest, member_id: str = "", owned: Iterable[int] = (), **changes: Any) -> JoinAnswer:
+def join(test: GroupUnderTest, member_id: str = "", owned: Iterable[int] = (), **changes: Any) -> JoinResult:
     request = classic_groups.join(member_id, **{"protocols": (("range", subscription(owned)),)} | changes)
     ticket = test.new_ticket()
     test.carry_out(test.group.join(request, ticket, test.now_ms))
-    answer = test.answers.pop(ticket)
-    assert isinstance(answer, JoinAnswer)
-    return answer
+    result = test.responses.pop(ticket)
+    assert isinstance(result, JoinResult)
+    return result
 
 
-def sync(test: GroupUnderTest, joined: JoinAnswer, **changes: Any) -> SyncAnswer:
+def sync(test: GroupUnderTest, joined: JoinResult, **changes: Any) -> SyncResult:
     ticket = test.new_ticket()
     test.carry_out(test.group.sync(classic_groups.sync(joined, **changes), ticket, test.now_ms))
-    answer = test.answers.pop(ticket)
-    assert isinstance(answer, SyncAnswer)
-    return answer
+    result = test.responses.pop(ticket)
+    assert isinstance(result, SyncResult)
+    return result
 
 
-def numbers(synced: SyncAnswer) -> list[int]:
+def numbers(synced: SyncResult) -> list[int]:
     assert synced.error is NONE, synced
     return [one.partition for one in ConsumerProtocolAssignment.decode(synced.assignment).partitions]
 
 
-def beat(test: GroupUnderTest, joined: JoinAnswer, **changes: Any) -> ErrorCode:
+def beat(test: GroupUnderTest, joined: JoinResult, **changes: Any) -> ErrorCode:
     return test.group.classic_heartbeat(classic_groups.heartbeat(joined, **changes), test.now_ms)
 
 
-def mixed(**settings: Any) -> tuple[GroupUnderTest, JoinAnswer]:
+def mixed(**settings: Any) -> tuple[GroupUnderTest, JoinResult]:
     """`a` of KIP-848 has partitions 0 and 1, the classic member 2 and 3."""
     test = GroupUnderTest(FakeTopics({"t": 4}), GroupConfig(consumer=ConsumerGroupConfig(**settings)))
     test.join("a", "t")
@@ -82,7 +82,7 @@ def test_a_new_member_is_given_an_id_first_and_then_joins_with_it() -> None:
     assert (refused.error, refused.member_id) == (ErrorCode.MEMBER_ID_REQUIRED, "client-1")
     assert len(test.log) == before
     joined = join(test, refused.member_id)
-    assert joined == JoinAnswer(NONE, "client-1", 2, "consumer", "range")  # nobody leads
+    assert joined == JoinResult(NONE, "client-1", 2, "consumer", "range")  # nobody leads
     assert join(test, require_known_member_id=False).member_id == "client-2"
 
 
@@ -189,9 +189,9 @@ def test_members_of_both_protocols_are_removed_together() -> None:
     (append,) = effects  # type: ignore[misc]
     assert append.successor.state is GroupState.PREPARING_REBALANCE  # only a classic one is left
     test.carry_out(effects)
-    answer = test.answers.pop(ticket)
-    assert isinstance(answer, LeaveAnswer)
-    assert [error for _, error in answer.members] == [NONE, NONE, ErrorCode.UNKNOWN_MEMBER_ID]
+    result = test.responses.pop(ticket)
+    assert isinstance(result, LeaveResult)
+    assert [error for _, error in result.members] == [NONE, NONE, ErrorCode.UNKNOWN_MEMBER_ID]
     assert append.successor.classic_heartbeat(HeartbeatRequest("g", other.generation_id, "other", None), 0) is (
         ErrorCode.REBALANCE_IN_PROGRESS
     )
@@ -219,7 +219,7 @@ def test_a_member_that_syncs_after_the_downgrade_joins_again_if_the_protocol_has
 
     def error_of(**changes: Any) -> ErrorCode:
         (reply,) = group.sync(classic_groups.sync(joined, **changes), test.new_ticket(), 0)
-        return reply.answer.error
+        return reply.response.error
 
     assert error_of() is ErrorCode.REBALANCE_IN_PROGRESS
     assert error_of(protocol_name="sticky") is ErrorCode.INCONSISTENT_GROUP_PROTOCOL

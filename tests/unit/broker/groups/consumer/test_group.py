@@ -27,11 +27,11 @@ from klamm.broker.groups.consumer.records import (
 )
 from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig
 from klamm.broker.groups.group_request import (
-    ConsumerGroupHeartbeatAnswer,
+    ConsumerGroupHeartbeatResult,
     GroupState,
     GroupType,
-    LeaveAnswer,
     LeaveRequest,
+    LeaveResult,
     LeavingMember,
     OffsetCommitRequest,
     OffsetToCommit,
@@ -49,25 +49,25 @@ def two_members() -> GroupUnderTest:
     assert assigned(test.join("a", "t")) == {"t": [0, 1, 2, 3]}
     assert assigned(test.join("b", "t")) == {}
     assert assigned(test.beat("a", 1)) == {"t": [0, 1]}
-    answer = test.beat("a", 1, {"t": [0, 1]})
-    assert (answer.member_epoch, assigned(answer)) == (2, None)
-    answer = test.beat("b", 2)
-    assert (answer.member_epoch, assigned(answer)) == (2, {"t": [2, 3]})
+    result = test.beat("a", 1, {"t": [0, 1]})
+    assert (result.member_epoch, assigned(result)) == (2, None)
+    result = test.beat("b", 2)
+    assert (result.member_epoch, assigned(result)) == (2, {"t": [2, 3]})
     assert test.group.state is GroupState.STABLE
     return test
 
 
 def test_the_first_member_gets_everything_at_epoch_1() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2, "other": 1}))
-    answer = test.join("a", "t", "missing")
-    assert answer == ConsumerGroupHeartbeatAnswer(
+    result = test.join("a", "t", "missing")
+    assert result == ConsumerGroupHeartbeatResult(
         ErrorCode.NONE,
         member_id="a",
         member_epoch=1,
         heartbeat_interval_ms=SHORTEST_MS,
-        assignment=answer.assignment,
+        assignment=result.assignment,
     )
-    assert assigned(answer) == {"t": [0, 1]}
+    assert assigned(result) == {"t": [0, 1]}
     assert assigned(test.beat("a", 1)) is None
     assert test.group.state is GroupState.STABLE
     assert not test.group.is_gone
@@ -89,11 +89,11 @@ def test_partitions_move_once_their_owner_has_revoked_them() -> None:
 
 def test_a_member_that_leaves_frees_its_partitions_for_the_next_heartbeat_of_others() -> None:
     test = two_members()
-    answer = test.beat("b", -1)
-    assert (answer.error, answer.member_id, answer.member_epoch) == (ErrorCode.NONE, "b", -1)
+    result = test.beat("b", -1)
+    assert (result.error, result.member_id, result.member_epoch) == (ErrorCode.NONE, "b", -1)
     assert test.group.state is GroupState.ASSIGNING
-    answer = test.beat("a", 2)
-    assert (answer.member_epoch, assigned(answer)) == (3, {"t": [0, 1, 2, 3]})
+    result = test.beat("a", 2)
+    assert (result.member_epoch, assigned(result)) == (3, {"t": [0, 1, 2, 3]})
     test.beat("a", -1)
     assert test.group.state is GroupState.EMPTY
     assert test.group.check_delete() is ErrorCode.NONE
@@ -106,8 +106,8 @@ def test_the_answer_that_was_lost_is_given_again() -> None:
     test = two_members()
     test.beat("b", -1)
     test.beat("a", 2)  # the answer (epoch 3 and two more partitions) is lost
-    answer = test.beat("a", 2, {"t": [0, 1]}, rebalance_timeout_ms=5, subscribed_topic_names=("t",))
-    assert (answer.error, answer.member_epoch, assigned(answer)) == (ErrorCode.NONE, 3, {"t": [0, 1, 2, 3]})
+    result = test.beat("a", 2, {"t": [0, 1]}, rebalance_timeout_ms=5, subscribed_topic_names=("t",))
+    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 3, {"t": [0, 1, 2, 3]})
     assert test.beat("a", 2).error is ErrorCode.FENCED_MEMBER_EPOCH  # the heartbeat does not say what the member owns
     assert test.beat("a", 1, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
     assert test.beat("a", 4, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
@@ -119,14 +119,14 @@ def test_who_says_all_of_itself_is_told_its_whole_assignment(subscription: dict[
     """A member sends all fields after a lost answer, which may have been the one with its assignment."""
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", **{"subscribed_topic_names": None, **subscription})
-    answer = test.beat("a", 1, {}, rebalance_timeout_ms=REBALANCE_TIMEOUT_MS, **subscription)
-    assert assigned(answer) == {"t": [0, 1]}
+    result = test.beat("a", 1, {}, rebalance_timeout_ms=REBALANCE_TIMEOUT_MS, **subscription)
+    assert assigned(result) == {"t": [0, 1]}
 
 
 def test_a_fenced_member_joins_again_under_its_id() -> None:
     test = two_members()
-    answer = test.join("a", "t")
-    assert (answer.error, answer.member_epoch, assigned(answer)) == (ErrorCode.NONE, 2, {"t": [0, 1]})
+    result = test.join("a", "t")
+    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 2, {"t": [0, 1]})
 
 
 def test_a_silent_member_is_fenced_when_its_session_ends() -> None:
@@ -187,8 +187,8 @@ def test_topics_that_come_grow_and_go_make_a_new_epoch() -> None:
         (3, FakeTopics({"t": 2, "u": 1}), {"t": [0, 1], "u": [0]}),
     ):
         test.group.metadata_changed(topics, 0)
-        answer = test.beat("a", epoch - 1)
-        assert (answer.member_epoch, assigned(answer)) == (epoch, expected)
+        result = test.beat("a", epoch - 1)
+        assert (result.member_epoch, assigned(result)) == (epoch, expected)
     test.group.metadata_changed(FakeTopics({"u": 1}), 0)
     assert assigned(test.beat("a", 3)) == {"u": [0]}
     assert test.beat("a", 3, {"u": [0]}).member_epoch == 4
@@ -206,15 +206,15 @@ def test_a_subscription_that_changes_makes_a_new_epoch() -> None:
     test.join("a", "t")
     assert test.group.is_subscribed_to("t")
     assert assigned(test.beat("a", 1, subscribed_topic_names=("u",))) == {}
-    answer = test.beat("a", 1, {})
-    assert (answer.member_epoch, assigned(answer)) == (2, {"u": [0]})
+    result = test.beat("a", 1, {})
+    assert (result.member_epoch, assigned(result)) == (2, {"u": [0]})
     assert not test.group.is_subscribed_to("t")
 
 
 def test_a_subscription_by_regular_expression() -> None:
     test = GroupUnderTest(FakeTopics({"foo-1": 1, "bar": 1}))
-    answer = test.join("a", subscribed_topic_regex="foo-.*")
-    assert assigned(answer) == {"foo-1": [0]}
+    result = test.join("a", subscribed_topic_regex="foo-.*")
+    assert assigned(result) == {"foo-1": [0]}
     assert test.group.is_subscribed_to("foo-1")
     test.topics = FakeTopics({"foo-1": 1, "bar": 1, "foo-2": 1}, version=2)
     test.group.metadata_changed(test.topics, 0)
@@ -230,9 +230,9 @@ def test_a_subscription_by_regular_expression() -> None:
 @pytest.mark.parametrize("pattern", ["(", "a**", "(?=a)", r"(a)\1", "((a{1000}){1000})"])
 def test_a_bad_regular_expression_is_refused_and_changes_nothing(pattern: str) -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
-    answer = test.join("a", "t", subscribed_topic_regex=pattern)
-    assert answer.error is ErrorCode.INVALID_REGULAR_EXPRESSION
-    assert f"`{pattern}`" in answer.message
+    result = test.join("a", "t", subscribed_topic_regex=pattern)
+    assert result.error is ErrorCode.INVALID_REGULAR_EXPRESSION
+    assert f"`{pattern}`" in result.message
     assert test.log == []
     assert test.group.is_gone
 
@@ -253,8 +253,8 @@ def test_a_static_member_that_comes_back_gets_what_it_had() -> None:
     test.join("a", "t", group_instance_id="i")
     assert test.beat("a", -2, group_instance_id="i").member_epoch == -2
     log = len(test.log)
-    answer = test.join("b", "t", group_instance_id="i")
-    assert (answer.member_id, answer.member_epoch, assigned(answer)) == ("b", 1, {"t": [0, 1]})
+    result = test.join("b", "t", group_instance_id="i")
+    assert (result.member_id, result.member_epoch, assigned(result)) == ("b", 1, {"t": [0, 1]})
     assert len(test.log) > log
     test.reload()
     assert test.beat("b", 1, group_instance_id="i").error is ErrorCode.NONE
@@ -273,8 +273,8 @@ def test_an_instance_id_is_released_by_leaving_or_by_the_end_of_the_session() ->
     test.beat("a", -2, group_instance_id="i")
     assert test.beat("a", 1, group_instance_id="i").error is ErrorCode.FENCED_MEMBER_EPOCH
     test.tick(SESSION_MS)
-    answer = test.join("b", "t", group_instance_id="i")
-    assert (answer.error, assigned(answer)) == (ErrorCode.NONE, {"t": [0, 1]})
+    result = test.join("b", "t", group_instance_id="i")
+    assert (result.error, assigned(result)) == (ErrorCode.NONE, {"t": [0, 1]})
     assert test.beat("b", -1, group_instance_id="i").member_epoch == -1
     assert test.group.state is GroupState.EMPTY
 
@@ -283,9 +283,9 @@ def test_a_full_group_takes_nobody_but_a_static_member_that_comes_back() -> None
     config = GroupConfig(consumer=ConsumerGroupConfig(max_size=1))
     test = GroupUnderTest(FakeTopics({"t": 2}), config)
     test.join("a", "t", group_instance_id="i")
-    answer = test.join("b", "t")
-    assert answer.error is ErrorCode.GROUP_MAX_SIZE_REACHED
-    assert "1 members" in answer.message
+    result = test.join("b", "t")
+    assert result.error is ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert "1 members" in result.message
     test.beat("a", -2, group_instance_id="i")
     assert test.join("b", "t", group_instance_id="i").error is ErrorCode.NONE
 
@@ -296,9 +296,9 @@ def test_the_assignor_that_most_ask_for_is_used() -> None:
     assert test.group.described_consumer_group().assignor_name == "range"
     test.join("b", "t", "u", server_assignor="uniform")
     assert test.group.described_consumer_group().assignor_name == "uniform"
-    answer = test.join("c", "t", server_assignor="sticky")
-    assert answer.error is ErrorCode.UNSUPPORTED_ASSIGNOR
-    assert "uniform, range" in answer.message
+    result = test.join("c", "t", server_assignor="sticky")
+    assert result.error is ErrorCode.UNSUPPORTED_ASSIGNOR
+    assert "uniform, range" in result.message
 
 
 @pytest.mark.parametrize(
@@ -323,8 +323,8 @@ def test_the_assignor_that_most_ask_for_is_used() -> None:
 )
 def test_every_field_is_checked(fields: dict[str, Any], sentence: str) -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
-    answer = test.ask(replace(heartbeat_request("a", 1), **fields))
-    assert (answer.error, answer.message) == (ErrorCode.INVALID_REQUEST, sentence)
+    result = test.ask(replace(heartbeat_request("a", 1), **fields))
+    assert (result.error, result.message) == (ErrorCode.INVALID_REQUEST, sentence)
     assert test.log == []
 
 
@@ -409,10 +409,10 @@ def _leave(test: GroupUnderTest, *members: tuple[str, str | None]) -> list[Error
     ticket = test.new_ticket()
     asked = tuple(LeavingMember(member_id, instance_id) for member_id, instance_id in members)
     test.carry_out(test.group.leave(LeaveRequest("g", asked), ticket, 0))
-    answer = test.answers[ticket]
-    assert isinstance(answer, LeaveAnswer) and answer.error is ErrorCode.NONE
-    assert [member for member, _ in answer.members] == list(asked)
-    return [error for _, error in answer.members]
+    result = test.responses[ticket]
+    assert isinstance(result, LeaveResult) and result.error is ErrorCode.NONE
+    assert [member for member, _ in result.members] == list(asked)
+    return [error for _, error in result.members]
 
 
 def test_an_administrator_removes_members_by_leave_group() -> None:
@@ -464,14 +464,14 @@ def test_a_write_that_fails_is_told_and_decided_again() -> None:
     assert isinstance(append, Append)
     [reply] = group.failed(append.token, ErrorCode.NOT_ENOUGH_REPLICAS, 0)
     assert isinstance(reply, Reply)
-    assert reply.answer.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert reply.response.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert group.is_gone
     [append] = _beat(group, 2, join_request("a", subscribed_topic_regex="t"))
     assert isinstance(append, Append)
     group.appended(append.token)
     [reply] = group.committed(append.token, 0)
     assert isinstance(reply, Reply)
-    assert assigned(reply.answer) == {"t": [0]}
+    assert assigned(reply.response) == {"t": [0]}
 
 
 def test_a_member_whose_fencing_could_not_be_written_is_fenced_a_little_later() -> None:
@@ -554,8 +554,8 @@ def test_a_member_in_a_state_of_a_newer_coordinator_joins_again() -> None:
     test.group.replay(key, ConsumerGroupCurrentMemberAssignmentValue(1, 0, 99, {topic_id("t"): {0: 1, 1: 1}}, {}))
     assert test.beat("a", 1, {"t": [0, 1]}).error is ErrorCode.FENCED_MEMBER_EPOCH
     assert test.beat("a", 1).error is ErrorCode.FENCED_MEMBER_EPOCH
-    answer = test.join("a", "t")
-    assert (answer.error, assigned(answer)) == (ErrorCode.NONE, {"t": [0, 1]})
+    result = test.join("a", "t")
+    assert (result.error, assigned(result)) == (ErrorCode.NONE, {"t": [0, 1]})
     assert test.group.state is GroupState.STABLE
 
 
@@ -595,8 +595,8 @@ def test_whatever_is_asked_is_answered_once_and_no_partition_has_two_owners(aske
     test = GroupUnderTest(FakeTopics({"t": 3, "u": 2}))
     for request, elapsed_ms in asked:
         test.tick(test.now_ms + elapsed_ms)
-        answer = test.ask(request)
-        assert answer.error is not ErrorCode.UNKNOWN_SERVER_ERROR
+        result = test.ask(request)
+        assert result.error is not ErrorCode.UNKNOWN_SERVER_ERROR
         owned = [
             (one, partition)
             for member in test.group._state.members.values()

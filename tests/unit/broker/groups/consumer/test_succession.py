@@ -8,7 +8,7 @@ import pytest
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned, join_request
 from klamm.broker.coordination.effects import Ticket
 from klamm.broker.groups.consumer.succession import RECONNECT_MS
-from klamm.broker.groups.group_request import ConsumerGroupHeartbeatAnswer
+from klamm.broker.groups.group_request import ConsumerGroupHeartbeatResult
 from klamm.proto.errors import ErrorCode
 
 SESSION_MS = 45_000
@@ -19,13 +19,13 @@ class World:
 
     def __init__(self) -> None:
         self.test = GroupUnderTest(FakeTopics({"t": 2}))
-        answer = self.test.join("a", "t", group_instance_id="i", connection_id=1)
-        while answer.heartbeat_interval_ms < 5_000:
-            self.test.now_ms += answer.heartbeat_interval_ms
-            answer = self.beat(1)
-        self.due_ms = self.test.now_ms + answer.heartbeat_interval_ms
+        result = self.test.join("a", "t", group_instance_id="i", connection_id=1)
+        while result.heartbeat_interval_ms < 5_000:
+            self.test.now_ms += result.heartbeat_interval_ms
+            result = self.beat(1)
+        self.due_ms = self.test.now_ms + result.heartbeat_interval_ms
 
-    def beat(self, connection_id: int) -> ConsumerGroupHeartbeatAnswer:
+    def beat(self, connection_id: int) -> ConsumerGroupHeartbeatResult:
         return self.test.beat("a", 1, group_instance_id="i", connection_id=connection_id)
 
     def join(self, member_id: str = "b") -> Ticket:
@@ -35,14 +35,14 @@ class World:
         self.test.carry_out(self.test.group.heartbeat(request, ticket, self.test.now_ms))
         return ticket
 
-    def answer(self, ticket: Ticket) -> ConsumerGroupHeartbeatAnswer:
+    def response(self, ticket: Ticket) -> ConsumerGroupHeartbeatResult:
         """Lets the time pass until the answer comes."""
-        while ticket not in self.test.answers:
+        while ticket not in self.test.responses:
             deadline_ms = self.test.group.next_deadline_ms()
             assert deadline_ms is not None
             self.test.tick(max(deadline_ms, self.test.now_ms))
-        answer: Any = self.test.answers[ticket]
-        return answer
+        result: Any = self.test.responses[ticket]
+        return result
 
 
 @pytest.fixture
@@ -52,8 +52,8 @@ def world() -> World:
 
 def test_the_successor_of_a_killed_member_gets_its_partitions_when_no_heartbeat_comes(world: World) -> None:
     world.test.closed_connections.add(1)
-    answer = world.answer(world.join())
-    assert (answer.error, answer.member_id, assigned(answer)) == (ErrorCode.NONE, "b", {"t": [0, 1]})
+    result = world.response(world.join())
+    assert (result.error, result.member_id, assigned(result)) == (ErrorCode.NONE, "b", {"t": [0, 1]})
     assert world.test.now_ms == world.due_ms + RECONNECT_MS
     assert world.beat(2).error is ErrorCode.FENCED_INSTANCE_ID
 
@@ -61,38 +61,38 @@ def test_the_successor_of_a_killed_member_gets_its_partitions_when_no_heartbeat_
 def test_a_successor_that_comes_later_waits_only_for_a_connection_to_be_made(world: World) -> None:
     world.test.closed_connections.add(1)
     world.test.tick(world.due_ms + 10_000)
-    assert world.answer(world.join()).error is ErrorCode.NONE
+    assert world.response(world.join()).error is ErrorCode.NONE
     assert world.test.now_ms == world.due_ms + 10_000 + RECONNECT_MS
 
 
 def test_a_member_that_is_connected_keeps_its_place(world: World) -> None:
-    assert world.answer(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
     world.test.tick(world.due_ms + 10_000)  # it is slow
-    assert world.answer(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
 
 
 def test_a_member_whose_connection_was_replaced_keeps_its_place(world: World) -> None:
     world.test.closed_connections.add(1)
     early = world.join()
-    assert early not in world.test.answers
+    assert early not in world.test.responses
     world.test.now_ms = world.due_ms + RECONNECT_MS - 1
     assert world.beat(2).error is ErrorCode.NONE
-    assert world.answer(early).error is ErrorCode.UNRELEASED_INSTANCE_ID
-    assert world.answer(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(early).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
     assert world.beat(2).error is ErrorCode.NONE
 
 
 def test_an_older_connection_that_closes_late_means_nothing(world: World) -> None:
     world.beat(2)
     world.test.closed_connections.add(1)
-    assert world.answer(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
 
 
 def test_of_two_successors_the_first_gets_the_place(world: World) -> None:
     world.test.closed_connections.add(1)
     first, second = world.join("b"), world.join("c")
-    assert world.answer(first).error is ErrorCode.NONE
-    assert world.answer(second).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(first).error is ErrorCode.NONE
+    assert world.response(second).error is ErrorCode.UNRELEASED_INSTANCE_ID
 
 
 def test_a_successor_that_no_longer_waits_takes_nobodys_place(world: World) -> None:
@@ -100,7 +100,7 @@ def test_a_successor_that_no_longer_waits_takes_nobodys_place(world: World) -> N
     ticket = world.join()
     world.test.group.forget_ticket(ticket)
     world.test.tick(world.due_ms + RECONNECT_MS)
-    assert ticket not in world.test.answers
+    assert ticket not in world.test.responses
     assert world.beat(2).error is ErrorCode.NONE
 
 
@@ -109,7 +109,7 @@ def test_a_successor_joins_at_once_when_the_member_is_removed(world: World) -> N
     ticket = world.join()
     world.test.beat("a", -1, group_instance_id="i")
     began_ms = world.test.now_ms
-    assert world.answer(ticket).error is ErrorCode.NONE
+    assert world.response(ticket).error is ErrorCode.NONE
     assert world.test.now_ms == began_ms
 
 
@@ -118,6 +118,6 @@ def test_a_new_coordinator_leaves_members_their_session_time_to_come(world: Worl
     world.test.closed_connections.add(1)
     world.test.reload()
     world.test.tick(world.test.now_ms)
-    assert world.answer(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
+    assert world.response(world.join()).error is ErrorCode.UNRELEASED_INSTANCE_ID
     world.test.tick(world.test.now_ms + SESSION_MS)
-    assert world.answer(world.join()).error is ErrorCode.NONE
+    assert world.response(world.join()).error is ErrorCode.NONE

@@ -21,11 +21,11 @@ def test_the_second_member_of_a_new_group_has_its_partitions_in_less_than_a_seco
     assert assigned(test.beat("a", 1)) == {"t": [0]}
     assert test.beat("a", 1, {"t": [0]}).member_epoch == 2
     test.now_ms = max(test.now_ms, began_ms + joined.heartbeat_interval_ms)
-    answer = test.beat("b", 2)
-    while assigned(answer) is None:
-        test.now_ms += answer.heartbeat_interval_ms
-        answer = test.beat("b", 2)
-    assert assigned(answer) == {"t": [1]}
+    result = test.beat("b", 2)
+    while assigned(result) is None:
+        test.now_ms += result.heartbeat_interval_ms
+        result = test.beat("b", 2)
+    assert assigned(result) == {"t": [1]}
     assert test.now_ms - began_ms < 1_000
 
 

@@ -13,7 +13,7 @@ import pytest
 from harness.kafka_handlers import Handlers, versions_of
 from harness.metadata_cluster import cluster_of
 from klamm.broker.kafka import messages
-from klamm.broker.transactions.requests import InitProducerIdRequest, ProducerAnswer
+from klamm.broker.transactions.requests import InitProducerIdRequest, ProducerResult
 from klamm.cluster.security.acls import ANONYMOUS
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
@@ -109,8 +109,8 @@ class Requests:
 class ElsewhereCoordinator:
     """Other brokers coordinate every transaction."""
 
-    async def init_producer_id(self, _: InitProducerIdRequest) -> ProducerAnswer:
-        return ProducerAnswer(ErrorCode.NOT_COORDINATOR)
+    async def init_producer_id(self, _: InitProducerIdRequest) -> ProducerResult:
+        return ProducerResult(ErrorCode.NOT_COORDINATOR)
 
 
 @pytest.mark.parametrize("authorization", AUTHORIZATIONS)

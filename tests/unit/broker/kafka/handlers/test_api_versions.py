@@ -21,34 +21,38 @@ def handlers(*transaction_versions: int) -> Handlers:
 @pytest.mark.parametrize("version", versions_of("api_versions"))
 def test_all_that_is_served_and_no_more(version: int) -> None:
     asked = handlers(2)
-    answer = asked.ask("api_versions", version, client_software_name="librdkafka", client_software_version="2.16.1")
-    assert answer.error_code is ErrorCode.none
-    assert [(api.api_key, api.min_version, api.max_version) for api in answer.api_keys] == [
+    response = asked.ask("api_versions", version, client_software_name="librdkafka", client_software_version="2.16.1")
+    assert response.error_code is ErrorCode.none
+    assert [(api.api_key, api.min_version, api.max_version) for api in response.api_keys] == [
         (api.key, 0 if api.name == "produce" else api.min_version, api.max_version) for api in APIS.values()
     ]
     if version >= 3:
-        supported = [(feature.name, feature.min_version, feature.max_version) for feature in answer.supported_features]
+        supported = [
+            (feature.name, feature.min_version, feature.max_version) for feature in response.supported_features
+        ]
         assert supported == [
             *([("group.version", 0, 1), ("kraft.version", 0, 1)] if version >= 4 else []),
             ("metadata.version", 24, 27),
             *([("transaction.version", 0, 2)] if version >= 4 else []),
         ]
-        finalized = [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
+        finalized = [
+            (each.name, each.min_version_level, each.max_version_level) for each in response.finalized_features
+        ]
         assert finalized == [
             ("group.version", 1, 1),
             ("kraft.version", 1, 1),
             ("metadata.version", 27, 27),
             ("transaction.version", 2, 2),
         ]
-        assert answer.finalized_features_epoch == asked.image.end_offset
+        assert response.finalized_features_epoch == asked.image.end_offset
 
 
 @pytest.mark.parametrize(("brokers", "level"), [((2, 2, 2), 2), ((2, 0, 2), 0), ((0,), 0), ((), 0)])
 def test_transactions_are_reported_once_every_registered_broker_serves_them(
     brokers: tuple[int, ...], level: int
 ) -> None:
-    answer = handlers(*brokers).ask("api_versions", client_software_name="a", client_software_version="1")
-    finalized = {each.name: each.max_version_level for each in answer.finalized_features}
+    response = handlers(*brokers).ask("api_versions", client_software_name="a", client_software_version="1")
+    finalized = {each.name: each.max_version_level for each in response.finalized_features}
     assert finalized.get("transaction.version", 0) == level
     assert 0 not in finalized.values()
 
@@ -58,8 +62,8 @@ def test_transactions_are_reported_once_every_registered_broker_serves_them(
 )
 @pytest.mark.parametrize("version", [3, 4])
 def test_the_clients_software_has_a_name_and_a_version(version: int, software: tuple[str, str]) -> None:
-    answer = handlers().ask(
+    response = handlers().ask(
         "api_versions", version, client_software_name=software[0], client_software_version=software[1]
     )
-    assert answer.error_code is ErrorCode.invalid_request
-    assert answer.api_keys == () and answer.finalized_features_epoch == -1
+    assert response.error_code is ErrorCode.invalid_request
+    assert response.api_keys == () and response.finalized_features_epoch == -1

@@ -26,14 +26,14 @@ MINUTE = 60_000
 def test_the_cluster(version: int) -> None:
     handlers = Handlers(cluster_of(1, 2, 3), broker_id=2)
     handlers.cluster.fence(3)
-    answer = handlers.ask("describe_cluster", version)
-    assert (answer.error_code, answer.cluster_id) == (ErrorCode.none, handlers.image.cluster_id)
-    assert [(broker.broker_id, broker.host, broker.port) for broker in answer.brokers] == [
+    response = handlers.ask("describe_cluster", version)
+    assert (response.error_code, response.cluster_id) == (ErrorCode.none, handlers.image.cluster_id)
+    assert [(broker.broker_id, broker.host, broker.port) for broker in response.brokers] == [
         (1, "localhost", 9092),
         (2, "localhost", 9092),
     ]
-    assert answer.controller_id == 2  # any live broker will do: here the one that answers
-    assert answer.cluster_authorized_operations == authorized_operations.NOT_ASKED
+    assert response.controller_id == 2  # any live broker will do: here the one that answers
+    assert response.cluster_authorized_operations == authorized_operations.NOT_ASKED
     asked = handlers.ask("describe_cluster", version, include_cluster_authorized_operations=True)
     assert asked.cluster_authorized_operations == authorized_operations.ALL[ResourceType.CLUSTER]
     if version >= 1:
@@ -61,9 +61,9 @@ def test_what_has_settings() -> None:
         handlers.cluster.create_topic(name, 1, 1)
 
     def resources(version: int, *types: int) -> list[tuple[int, str]]:
-        answer = handlers.ask("list_config_resources", version, **({"resource_types": types} if version else {}))
-        assert answer.error_code is ErrorCode.none
-        return [(each.resource_type, each.resource_name) for each in answer.config_resources]
+        response = handlers.ask("list_config_resources", version, **({"resource_types": types} if version else {}))
+        assert response.error_code is ErrorCode.none
+        return [(each.resource_type, each.resource_name) for each in response.config_resources]
 
     topics, brokers = [(2, "a"), (2, "b")], [(4, "1"), (4, "2")]
     assert resources(1) == brokers + topics
@@ -82,13 +82,15 @@ def pages(handlers: Handlers, limit: int, **request: Any) -> list[list[tuple[str
     """(topic, partition) page by page."""
     found, cursor = [], None
     while True:
-        answer = handlers.ask("describe_topic_partitions", 0, response_partition_limit=limit, cursor=cursor, **request)
-        found.append([(topic.name, each.partition_index) for topic in answer.topics for each in topic.partitions])
-        if answer.next_cursor is None:
+        response = handlers.ask(
+            "describe_topic_partitions", 0, response_partition_limit=limit, cursor=cursor, **request
+        )
+        found.append([(topic.name, each.partition_index) for topic in response.topics for each in topic.partitions])
+        if response.next_cursor is None:
             return found
         cursor = {
-            "topic_name": answer.next_cursor.topic_name,
-            "partition_index": answer.next_cursor.partition_index,
+            "topic_name": response.next_cursor.topic_name,
+            "partition_index": response.next_cursor.partition_index,
         }
 
 
@@ -113,11 +115,14 @@ def test_unknown_topics_fill_pages_too() -> None:
     asked = {"topics": [{"name": name} for name in ("d", "b", "a", "c", "b", "d")], "response_partition_limit": 2}
     names, cursor = [], None
     while True:
-        answer = handlers.ask("describe_topic_partitions", 0, cursor=cursor, **asked)
-        names.append([(topic.name, len(topic.partitions)) for topic in answer.topics])
-        if answer.next_cursor is None:
+        response = handlers.ask("describe_topic_partitions", 0, cursor=cursor, **asked)
+        names.append([(topic.name, len(topic.partitions)) for topic in response.topics])
+        if response.next_cursor is None:
             break
-        cursor = {"topic_name": answer.next_cursor.topic_name, "partition_index": answer.next_cursor.partition_index}
+        cursor = {
+            "topic_name": response.next_cursor.topic_name,
+            "partition_index": response.next_cursor.partition_index,
+        }
     assert names == [[("a", 0), ("b", 0)], [("c", 2)], [("d", 0)]]
 
 
@@ -125,8 +130,8 @@ def test_one_page_in_full() -> None:
     handlers = Handlers(cluster_of(1, 2, 3))
     handlers.cluster.create_topic("a", assignments=[[1, 2, 3]])
     handlers.cluster.fence(2, 3)
-    answer = handlers.ask("describe_topic_partitions", 0, topics=[{"name": "a"}, {"name": "b"}, {"name": "c d"}])
-    a, b, c = answer.topics
+    response = handlers.ask("describe_topic_partitions", 0, topics=[{"name": "a"}, {"name": "b"}, {"name": "c d"}])
+    a, b, c = response.topics
     [partition] = a.partitions
     assert (a.topic_id, a.error_code) == (handlers.image.topics["a"].topic_id, ErrorCode.none)
     assert a.topic_authorized_operations == authorized_operations.ALL[ResourceType.TOPIC]
@@ -160,10 +165,10 @@ def test_leaders_are_elected(version: int) -> None:
     handlers.cluster.unfence(1)
     handlers.cluster.alter_isr("a", 0, [2, 1])
     wanted = [{"topic": "a", "partitions": (0, 1, 7)}, {"topic": "b", "partitions": (0,)}]
-    answer = handlers.ask("elect_leaders", version, topic_partitions=wanted, timeout=MINUTE)
+    response = handlers.ask("elect_leaders", version, topic_partitions=wanted, timeout=MINUTE)
     assert {
         (result.topic, each.partition_id): each.error_code.name
-        for result in answer.replica_election_results
+        for result in response.replica_election_results
         for each in result.partition_result
     } == {
         ("a", 0): "none",
@@ -177,7 +182,7 @@ def test_leaders_are_elected(version: int) -> None:
     late = handlers.ask("elect_leaders", version, topic_partitions=wanted, timeout=0)
     assert late.replica_election_results[0].partition_result[0].error_code is ErrorCode.request_timed_out
     if version >= 1:
-        assert (answer.error_code, late.error_code) == (ErrorCode.none, ErrorCode.request_timed_out)
+        assert (response.error_code, late.error_code) == (ErrorCode.none, ErrorCode.request_timed_out)
         unclean = handlers.ask("elect_leaders", version, topic_partitions=wanted, timeout=MINUTE, election_type=1)
         assert unclean.replica_election_results[0].partition_result[0].error_code is ErrorCode.election_not_needed
         unknown = handlers.ask("elect_leaders", version, topic_partitions=wanted, timeout=MINUTE, election_type=9)
@@ -213,11 +218,11 @@ def test_only_the_version_of_the_metadata_is_raised(
     version: int, updates: dict[str, int], error: ErrorCode, why: str
 ) -> None:
     wanted = [{"feature": name, "max_version_level": level} for name, level in updates.items()]
-    answer = Handlers(cluster_of(1)).ask("update_features", version, feature_updates=wanted)
-    assert answer.error_code is error
-    assert why in (answer.error_message or "")
+    response = Handlers(cluster_of(1)).ask("update_features", version, feature_updates=wanted)
+    assert response.error_code is error
+    assert why in (response.error_message or "")
     if version < 2:
-        assert [result.error_code for result in answer.results] == [error] * len(updates)
+        assert [result.error_code for result in response.results] == [error] * len(updates)
 
 
 @pytest.mark.parametrize(
@@ -264,11 +269,11 @@ def moved(*partitions: tuple[str, int, list[int] | None]) -> list[dict[str, Any]
 
 
 def listed(handlers: Handlers, topics: Any) -> dict[tuple[str, int], tuple[Any, ...]]:
-    answer = handlers.ask("list_partition_reassignments", 0, topics=topics, timeout=MINUTE)
-    assert (answer.error_code, answer.error_message) == (ErrorCode.none, None)
+    response = handlers.ask("list_partition_reassignments", 0, topics=topics, timeout=MINUTE)
+    assert (response.error_code, response.error_message) == (ErrorCode.none, None)
     return {
         (topic.name, each.partition_index): (each.replicas, each.adding_replicas, each.removing_replicas)
-        for topic in answer.topics
+        for topic in response.topics
         for each in topic.partitions
     }
 
@@ -279,11 +284,11 @@ def test_partitions_move(version: int) -> None:
     handlers.cluster.create_topic("a", assignments=[[1], [1]])
     handlers.cluster.create_topic("b", assignments=[[1]])
     wanted = moved(("a", 0, [2]), ("a", 1, None), ("b", 0, [9]), ("c", 0, [1]))
-    answer = handlers.ask("alter_partition_reassignments", version, topics=wanted, timeout=MINUTE)
-    assert answer.error_code is ErrorCode.none
+    response = handlers.ask("alter_partition_reassignments", version, topics=wanted, timeout=MINUTE)
+    assert response.error_code is ErrorCode.none
     assert [
         (topic.name, each.partition_index, each.error_code.name)
-        for topic in answer.responses
+        for topic in response.responses
         for each in topic.partitions
     ] == [
         ("a", 0, "none"),
@@ -298,8 +303,8 @@ def test_partitions_move(version: int) -> None:
     late = handlers.ask("alter_partition_reassignments", version, topics=wanted, timeout=0)
     assert (late.error_code, late.responses) == (ErrorCode.request_timed_out, ())
     cancel = moved(("a", 0, None))
-    answer = handlers.ask("alter_partition_reassignments", version, topics=cancel, timeout=MINUTE)
-    assert answer.responses[0].partitions[0].error_code is ErrorCode.none
+    response = handlers.ask("alter_partition_reassignments", version, topics=cancel, timeout=MINUTE)
+    assert response.responses[0].partitions[0].error_code is ErrorCode.none
     assert listed(handlers, None) == {}
     assert handlers.ask("alter_partition_reassignments", version, topics=[], timeout=MINUTE).responses == ()
 
@@ -310,8 +315,8 @@ def test_the_replication_factor_may_be_held_kip_860() -> None:
 
     def error(replicas: list[int], **request: Any) -> str:
         wanted = moved(("a", 0, replicas))
-        answer = handlers.ask("alter_partition_reassignments", 1, topics=wanted, timeout=MINUTE, **request)
-        name: str = answer.responses[0].partitions[0].error_code.name
+        response = handlers.ask("alter_partition_reassignments", 1, topics=wanted, timeout=MINUTE, **request)
+        name: str = response.responses[0].partitions[0].error_code.name
         return name
 
     assert error([1, 2], allow_replication_factor_change=False) == "invalid_replication_factor"
@@ -340,25 +345,25 @@ def test_the_quorum(version: int) -> None:
             QuorumNode(controller_id=2, host="two", port=9293, log_end_index=91, is_leader=True),
         ],
     )
-    answer = handlers.ask("describe_quorum", version, topics=METADATA)
-    assert answer.error_code is ErrorCode.none
-    [partition] = answer.topics[0].partitions
+    response = handlers.ask("describe_quorum", version, topics=METADATA)
+    assert response.error_code is ErrorCode.none
+    [partition] = response.topics[0].partitions
     assert (partition.error_code, partition.leader_id, partition.leader_epoch) == (ErrorCode.none, 2, 7)
     assert partition.high_watermark == 90
     assert [(voter.replica_id, voter.log_end_offset) for voter in partition.current_voters] == [(1, -1), (2, 91)]
     if version >= 2:
-        assert [(node.node_id, node.listeners[0].host, node.listeners[0].port) for node in answer.nodes] == [
+        assert [(node.node_id, node.listeners[0].host, node.listeners[0].port) for node in response.nodes] == [
             (1, "one", 9292),
             (2, "two", 9293),
         ]
     handlers.controllers.quorum.active_controller_id = -1
-    answer = handlers.ask("describe_quorum", version, topics=METADATA)
-    assert answer.topics[0].partitions[0].error_code is ErrorCode.not_leader_or_follower
+    response = handlers.ask("describe_quorum", version, topics=METADATA)
+    assert response.topics[0].partitions[0].error_code is ErrorCode.not_leader_or_follower
     handlers.controllers.quorum = None
     assert handlers.ask("describe_quorum", version, topics=METADATA).error_code is ErrorCode.request_timed_out
     for topics in ([], [{"topic_name": "a", "partitions": [{"partition_index": 0}]}], METADATA * 2):
-        answer = handlers.ask("describe_quorum", version, topics=topics)
-        assert {each.error_code for topic in answer.topics for each in topic.partitions} <= {
+        response = handlers.ask("describe_quorum", version, topics=topics)
+        assert {each.error_code for topic in response.topics for each in topic.partitions} <= {
             ErrorCode.unknown_topic_or_partition
         }
 
@@ -372,18 +377,18 @@ def test_no_metrics_are_wanted_kip_714() -> None:
         new = handlers.ask("get_telemetry_subscriptions", 0, client_instance_id=nobody)
         assert new.client_instance_id.int > 1
     known = uuid4()
-    answer = handlers.ask("get_telemetry_subscriptions", 0, client_instance_id=known)
-    assert (answer.error_code, answer.client_instance_id) == (ErrorCode.none, known)
-    assert (answer.requested_metrics, answer.telemetry_max_bytes) == ((), 1024 * 1024)
-    assert answer.push_interval.total_seconds() == 300
+    response = handlers.ask("get_telemetry_subscriptions", 0, client_instance_id=known)
+    assert (response.error_code, response.client_instance_id) == (ErrorCode.none, known)
+    assert (response.requested_metrics, response.telemetry_max_bytes) == ((), 1024 * 1024)
+    assert response.push_interval.total_seconds() == 300
 
     def pushed(**request: Any) -> str:
-        values = {"client_instance_id": known, "subscription_id": answer.subscription_id, "metrics": b"m", **request}
+        values = {"client_instance_id": known, "subscription_id": response.subscription_id, "metrics": b"m", **request}
         name: str = handlers.ask("push_telemetry", 0, **values).error_code.name
         return name
 
     assert pushed() == pushed(compression_type=4, terminating=True) == "none"
-    assert pushed(subscription_id=answer.subscription_id ^ 1) == "unknown_subscription_id"
+    assert pushed(subscription_id=response.subscription_id ^ 1) == "unknown_subscription_id"
     assert pushed(client_instance_id=uuid4()) == "none"  # there is only the empty subscription
     assert pushed(client_instance_id=None) == pushed(client_instance_id=UUID(int=1)) == "invalid_request"
     assert pushed(compression_type=9) == pushed(compression_type=-1) == "unsupported_compression_type"
@@ -398,8 +403,8 @@ def test_producer_ids(version: int) -> None:
     handlers = Handlers(cluster_of(1))
 
     def init(**request: Any) -> tuple[str, int, int]:
-        answer = handlers.ask("init_producer_id", version, **request)
-        return answer.error_code.name, answer.producer_id, answer.producer_epoch
+        response = handlers.ask("init_producer_id", version, **request)
+        return response.error_code.name, response.producer_id, response.producer_epoch
 
     async def two() -> list[Any]:
         return [await handlers.ask_async("init_producer_id", version) for _ in range(2)]
@@ -435,8 +440,8 @@ def test_the_quorum_is_changed_by_the_controllers(version: int, monkeypatch: pyt
 
     monkeypatch.setattr(handlers.controllers, "submit", submit)
     listener = {"name": "CONTROLLER", "host": "c4", "port": 9292}
-    answer = handlers.ask("add_raft_voter", version, voter_id=4, voter_directory_id=disk, listeners=[listener])
-    assert (answer.error_code, answer.error_message) == (ErrorCode.duplicate_voter, "it has a vote")
+    response = handlers.ask("add_raft_voter", version, voter_id=4, voter_directory_id=disk, listeners=[listener])
+    assert (response.error_code, response.error_message) == (ErrorCode.duplicate_voter, "it has a vote")
     handlers.ask("remove_raft_voter", voter_id=4, voter_directory_id=disk, cluster_id=handlers.image.cluster_id)
     handlers.ask("remove_raft_voter", voter_id=1, voter_directory_id=UUID(int=0))
     added, removed, first = sent
@@ -447,5 +452,5 @@ def test_the_quorum_is_changed_by_the_controllers(version: int, monkeypatch: pyt
 
 @pytest.mark.parametrize("api", ["add_raft_voter", "remove_raft_voter"])
 def test_the_quorum_of_another_cluster_stays_as_it_is(api: str) -> None:
-    answer = Handlers(cluster_of(1)).ask(api, voter_id=4, cluster_id="another")
-    assert answer.error_code is ErrorCode.inconsistent_cluster_id
+    response = Handlers(cluster_of(1)).ask(api, voter_id=4, cluster_id="another")
+    assert response.error_code is ErrorCode.inconsistent_cluster_id

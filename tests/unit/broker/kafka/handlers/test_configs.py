@@ -35,8 +35,8 @@ def handlers_with_topic() -> Handlers:
     handlers.cluster.create_topic("a", 1, 3, retention_ms="1")
     handlers.cluster.configure(None, log_retention_ms="3", log_segment_bytes="77777")
     own = altered(("log.retention.ms", SET, "2"), kind=BROKER, name="1")
-    answer = handlers.ask("incremental_alter_configs", resources=[own])
-    assert answer.responses[0].error_code is ErrorCode.none
+    response = handlers.ask("incremental_alter_configs", resources=[own])
+    assert response.responses[0].error_code is ErrorCode.none
     return handlers
 
 
@@ -44,10 +44,10 @@ def handlers_with_topic() -> Handlers:
 def test_each_setting_says_where_it_comes_from(version: int) -> None:
     handlers = handlers_with_topic()
     wanted = [resource(TOPIC, "a"), resource(BROKER, "1"), resource(BROKER, "")]
-    answer = handlers.ask(
+    response = handlers.ask(
         "describe_configs", version, resources=wanted, include_synonyms=True, include_documentation=True
     )
-    topic, broker, cluster = (settings(result) for result in answer.results)
+    topic, broker, cluster = (settings(result) for result in response.results)
     assert set(topic) == set(TOPIC_CONFIG_KEYS)
     retention = topic["retention.ms"]
     assert (retention.value, retention.config_source, retention.read_only) == ("1", 1, False)
@@ -85,8 +85,8 @@ def test_values_are_told_as_they_are_understood_and_not_as_they_were_typed() -> 
     typed = {"auto.create.topics.enable": "FALSE", "fetch.max.bytes": "+2000", "log.flush.interval.ms": " 07 "}
     handlers = Handlers(cluster_of(1, 2, 3), properties=PROPERTIES | typed)
     handlers.cluster.create_topic("a", 1, 3, unclean_leader_election_enable="True", cleanup_policy="delete, compact")
-    answer = handlers.ask("describe_configs", resources=[resource(TOPIC, "a"), resource(BROKER, "1")])
-    topic, broker = (settings(result) for result in answer.results)
+    response = handlers.ask("describe_configs", resources=[resource(TOPIC, "a"), resource(BROKER, "1")])
+    topic, broker = (settings(result) for result in response.results)
     assert topic["unclean.leader.election.enable"].value == "true"
     assert topic["cleanup.policy"].value == "delete,compact"
     assert topic["flush.ms"].value == broker["log.flush.interval.ms"].value == "7"
@@ -109,8 +109,8 @@ def test_some_keys_without_synonyms_and_what_has_no_settings(version: int) -> No
         resource(0, "z"),
         resource(-7, "z"),
     ]
-    answer = handlers.ask("describe_configs", version, resources=wanted)
-    some, everything, *others = answer.results
+    response = handlers.ask("describe_configs", version, resources=wanted)
+    some, everything, *others = response.results
     assert list(settings(some)) == ["retention.ms"]
     assert some.configs[0].synonyms == ()
     assert set(settings(everything)) == set(TOPIC_CONFIG_KEYS)
@@ -119,7 +119,7 @@ def test_some_keys_without_synonyms_and_what_has_no_settings(version: int) -> No
         "invalid_topic_exception",
         *["invalid_request"] * 7,
     ]
-    assert [(result.resource_type, result.resource_name) for result in answer.results] == [
+    assert [(result.resource_type, result.resource_name) for result in response.results] == [
         (each["resource_type"], each["resource_name"]) for each in wanted
     ]
     assert all(result.error_message and not result.configs for result in others)
@@ -129,8 +129,8 @@ def test_some_keys_without_synonyms_and_what_has_no_settings(version: int) -> No
 def test_a_group_goes_by_the_settings_of_its_broker(version: int) -> None:
     """`kafka-configs --describe --entity-type groups` asks for the settings of every group."""
     wanted = [resource(GROUP, "g"), resource(GROUP, "g", ["consumer.session.timeout.ms"])]
-    answer = handlers_with_topic().ask("describe_configs", version, resources=wanted, include_synonyms=True)
-    everything, some = map(settings, answer.results)
+    response = handlers_with_topic().ask("describe_configs", version, resources=wanted, include_synonyms=True)
+    everything, some = map(settings, response.results)
     assert {name: config.value for name, config in everything.items()} == {
         "consumer.heartbeat.interval.ms": "5000",
         "consumer.session.timeout.ms": "45000",
@@ -153,13 +153,13 @@ def test_some_keys_are_altered(version: int) -> None:
         altered(("x", SET, "INFO"), kind=LOGGER, name="1"),
     ]
     offset = handlers.image.end_offset
-    answer = handlers.ask("incremental_alter_configs", version, resources=wanted, validate_only=True)
+    response = handlers.ask("incremental_alter_configs", version, resources=wanted, validate_only=True)
     expected = ["none", "invalid_request", "none", "none", "unknown_topic_or_partition", "invalid_request"]
-    assert [each.error_code.name for each in answer.responses] == expected
+    assert [each.error_code.name for each in response.responses] == expected
     assert handlers.image.end_offset == offset
-    answer = handlers.ask("incremental_alter_configs", version, resources=wanted)
-    assert [each.error_code.name for each in answer.responses] == expected
-    assert [(each.resource_type, each.resource_name) for each in answer.responses] == [
+    response = handlers.ask("incremental_alter_configs", version, resources=wanted)
+    assert [each.error_code.name for each in response.responses] == expected
+    assert [(each.resource_type, each.resource_name) for each in response.responses] == [
         (each["resource_type"], each["resource_name"]) for each in wanted
     ]
     assert handlers.image.topic_overrides("a") == {"segment.ms": "9", "cleanup.policy": "delete,compact"}
@@ -172,13 +172,15 @@ def test_what_a_brokers_file_alone_can_set_is_refused_as_such(name: str) -> None
     """Kafka refuses keys that cannot be changed dynamically. The controllers would report these as misspelt."""
     handlers = handlers_with_topic()
     own = altered(("log.dirs", SET, "/data"), ("log.cleaner.backoff.ms", SET, "1"), kind=BROKER, name=name)
-    [answer] = handlers.ask("incremental_alter_configs", resources=[own]).responses
-    assert answer.error_code is ErrorCode.invalid_request
-    assert answer.error_message.startswith("Cannot update these configs dynamically: log.cleaner.backoff.ms, log.dirs")
+    [response] = handlers.ask("incremental_alter_configs", resources=[own]).responses
+    assert response.error_code is ErrorCode.invalid_request
+    assert response.error_message.startswith(
+        "Cannot update these configs dynamically: log.cleaner.backoff.ms, log.dirs"
+    )
     misspelt = altered(("log.retention.msx", SET, "1"), kind=BROKER, name=name)
     of_topic = altered(("log.dirs", SET, "/data"))
-    answers = handlers.ask("incremental_alter_configs", resources=[misspelt, of_topic]).responses
-    assert [each.error_code for each in answers] == [ErrorCode.invalid_config] * 2
+    responses = handlers.ask("incremental_alter_configs", resources=[misspelt, of_topic]).responses
+    assert [each.error_code for each in responses] == [ErrorCode.invalid_config] * 2
 
 
 @pytest.mark.parametrize("version", versions_of("alter_configs"))
@@ -189,14 +191,14 @@ def test_all_keys_are_replaced(version: int) -> None:
         altered(("segment.ms", SET, None), name="unknown"),
         altered(kind=BROKER, name=""),
     ]
-    answer = handlers.ask("alter_configs", version, resources=wanted)
-    errors = [each.error_code.name for each in answer.responses]
+    response = handlers.ask("alter_configs", version, resources=wanted)
+    errors = [each.error_code.name for each in response.responses]
     assert errors == ["none", "unknown_topic_or_partition", "none"]
     assert handlers.image.topic_overrides("a") == {"segment.ms": "9"}
     assert handlers.image.cluster_config() == {}
     twice = [altered(("segment.ms", SET, "8")), altered(("segment.ms", SET, "7"))]
-    answer = handlers.ask("alter_configs", version, resources=twice)
-    assert [each.error_code for each in answer.responses] == [ErrorCode.invalid_request] * 2
+    response = handlers.ask("alter_configs", version, resources=twice)
+    assert [each.error_code for each in response.responses] == [ErrorCode.invalid_request] * 2
     assert handlers.ask("alter_configs", version, resources=[]).responses == ()
     assert handlers.image.topic_overrides("a") == {"segment.ms": "9"}
 
@@ -216,6 +218,6 @@ def test_what_is_asked_for_twice_is_answered_once_and_not_without_end(monkeypatc
     a, b, _, c = results
     assert (settings(a)["retention.ms"].value, settings(b)["retention.ms"].value) == ("1", "2")
     assert b.configs == c.configs
-    monkeypatch.setattr(describe_configs, "ANSWER_BYTES_MAX", 2)
+    monkeypatch.setattr(describe_configs, "RESPONSE_BYTES_MAX", 2)
     results = handlers.ask("describe_configs", resources=wanted).results
     assert [result.error_code.name for result in results] == ["none", *["invalid_request"] * 3]

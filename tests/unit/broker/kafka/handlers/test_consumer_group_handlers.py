@@ -13,8 +13,8 @@ import pytest
 from harness.grpc_service import open_authorizer
 from harness.kafka_handlers import over_the_wire
 from klamm.broker.groups.group_request import (
-    ConsumerGroupHeartbeatAnswer,
     ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResult,
     DescribedConsumer,
     DescribedConsumerGroup,
     GroupState,
@@ -35,17 +35,17 @@ VERSIONS = pytest.mark.parametrize("version", [0, 1])
 class Groups:
     """Records the requests that it gets, and returns a prepared answer."""
 
-    def __init__(self, answer: Any) -> None:
-        self.answer = answer
+    def __init__(self, response: Any) -> None:
+        self.response = response
         self.asked: Any = None
 
     async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> Any:
         self.asked = request
-        return self.answer
+        return self.response
 
     async def consumer_group_describe(self, group_ids: Any) -> Any:
         self.asked = group_ids
-        return self.answer
+        return self.response
 
 
 def call(name: str, version: int, request: Any, groups: Groups) -> Any:
@@ -68,7 +68,7 @@ def heartbeat(version: int, **fields: Any) -> Any:
 @VERSIONS
 def test_a_heartbeat_says_what_has_changed_and_is_told_what_has(version: int) -> None:
     schema = request_schema("consumer_group_heartbeat", version)
-    groups = Groups(ConsumerGroupHeartbeatAnswer(ErrorCode.NONE, "", "m", 4, 5_000, {TOPIC: (0, 2), DELETED: (1,)}))
+    groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.NONE, "", "m", 4, 5_000, {TOPIC: (0, 2), DELETED: (1,)}))
     request = heartbeat(
         version,
         instance_id="i",
@@ -107,7 +107,7 @@ def test_a_heartbeat_says_what_has_changed_and_is_told_what_has(version: int) ->
 
 @VERSIONS
 def test_a_short_heartbeat_and_no_news(version: int) -> None:
-    groups = Groups(ConsumerGroupHeartbeatAnswer(ErrorCode.NONE, "", "m", 3, 5_000))
+    groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.NONE, "", "m", 3, 5_000))
     response = call("consumer_group_heartbeat", version, heartbeat(version), groups)
     assert groups.asked.rebalance_timeout_ms is None
     assert groups.asked.owned_partitions is None
@@ -116,7 +116,7 @@ def test_a_short_heartbeat_and_no_news(version: int) -> None:
 
 @VERSIONS
 def test_an_empty_assignment_is_not_the_same_as_none(version: int) -> None:
-    groups = Groups(ConsumerGroupHeartbeatAnswer(ErrorCode.NONE, "", "m", 3, 5_000, {}))
+    groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.NONE, "", "m", 3, 5_000, {}))
     response = call("consumer_group_heartbeat", version, heartbeat(version, topic_partitions=()), groups)
     assert groups.asked.owned_partitions == {}
     assert response.assignment.topic_partitions == ()
@@ -124,14 +124,14 @@ def test_an_empty_assignment_is_not_the_same_as_none(version: int) -> None:
 
 @VERSIONS
 def test_an_error_of_the_group(version: int) -> None:
-    groups = Groups(ConsumerGroupHeartbeatAnswer(ErrorCode.FENCED_MEMBER_EPOCH, "join again"))
+    groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.FENCED_MEMBER_EPOCH, "join again"))
     response = call("consumer_group_heartbeat", version, heartbeat(version), groups)
     assert (response.error_code, response.error_message) == (ErrorCode.FENCED_MEMBER_EPOCH, "join again")
     assert (response.member_id, response.assignment) == (None, None)
 
 
 def test_the_broker_makes_the_member_id_in_version_0_alone() -> None:
-    groups = Groups(ConsumerGroupHeartbeatAnswer(ErrorCode.NONE))
+    groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.NONE))
     made = set()
     for _ in range(2):
         call("consumer_group_heartbeat", 0, heartbeat(0, member_id="", member_epoch=0), groups)

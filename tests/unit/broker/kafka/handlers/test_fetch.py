@@ -15,7 +15,7 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, 
 from harness.keyed_logs import keyed_batch
 from harness.record_batches import record_batch
 from kio.schema.errors import ErrorCode
-from klamm.broker.kafka.outbox import UnsentAnswers
+from klamm.broker.kafka.outbox import UnsentResponses
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import BrokerId, Offset
@@ -222,7 +222,7 @@ def test_limits_of_size_but_never_less_than_a_batch(tmp_path: Path) -> None:
         assert await sizes(5 * size, LARGE, LARGE, LARGE) == [4, 1, 0]
         assert await sizes(0, LARGE, LARGE, LARGE) == [1, 0, 0]
         assert await sizes(-1, -5, -5, -5) == [1, 0, 0]
-        broker.context.unsent_answers.bytes = 1 << 40  # unread answers take all the memory that is allowed
+        broker.context.unsent_responses.bytes = 1 << 40  # unread answers take all the memory that is allowed
         assert await sizes(LARGE, LARGE, LARGE, LARGE) == [1, 0, 0]
 
     run(tmp_path, test)
@@ -266,7 +266,7 @@ def test_what_a_fetch_that_waited_brings_is_limited_by_what_others_have_not_read
         client.send("fetch", NEWEST, **fetch_fields(broker, {"t": {0: {}}}, wait_ms=60_000, min_bytes=1500))
         await soon(lambda: replica(broker).fetches.fetches)
         first = await fill(broker, "t", 0, b"x" * 1000)
-        broker.context.unsent_answers.bytes = 1 << 40
+        broker.context.unsent_responses.bytes = 1 << 40
         await fill(broker, "t", 0, b"x" * 1000)
         _, response = await client.receive()
         assert partitions_of(response)[0].records == first
@@ -275,7 +275,7 @@ def test_what_a_fetch_that_waited_brings_is_limited_by_what_others_have_not_read
 
 
 def test_clients_that_do_not_read_leave_something_for_the_others() -> None:
-    unsent = UnsentAnswers()
+    unsent = UnsentResponses()
     for _ in range(20):  # each holds as much as a consumer may get
         unsent.bytes += min(16 << 20, unsent.bytes_for_one)
     assert unsent.bytes_for_one > 1 << 20
@@ -356,7 +356,7 @@ def test_replicas_of_others_do_not_copy_from_here(tmp_path: Path) -> None:
 async def copied(broker: OneBroker, records: bytes, high_watermark: int) -> None:
     """A follower gets records of "t" from its leader, broker 2."""
     found = replica(broker)
-    found.apply_leader_answer(
+    found.apply_leader_response(
         ReplicaPartitionData(
             leader_epoch=found.leader_epoch or 0,
             fetch_offset=found.log.log_end_offset,

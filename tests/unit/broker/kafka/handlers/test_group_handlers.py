@@ -18,14 +18,14 @@ from klamm.broker.groups.group_request import (
     GroupState,
     GroupType,
     HeartbeatRequest,
-    JoinAnswer,
     JoinedMember,
     JoinRequest,
-    LeaveAnswer,
+    JoinResult,
     LeaveRequest,
+    LeaveResult,
     ListedGroup,
-    SyncAnswer,
     SyncRequest,
+    SyncResult,
 )
 from klamm.broker.kafka.context import RequestContext
 from klamm.broker.kafka.handlers.shared import authorized_operations
@@ -52,8 +52,8 @@ ELSEWHERE = DescribedGroup("far", ErrorCode.NOT_COORDINATOR)
 class Groups:
     """Records the requests that it gets, and returns a prepared answer."""
 
-    def __init__(self, answer: Any) -> None:
-        self.answer = answer
+    def __init__(self, response: Any) -> None:
+        self.response = response
         self.asked: Any = None
 
     async def join(self, request: JoinRequest) -> Any:
@@ -79,12 +79,12 @@ class Groups:
 
     def _ask(self, request: Any) -> Any:
         self.asked = request
-        return self.answer
+        return self.response
 
 
-def call(name: str, version: int, answer: Any, **fields: Any) -> tuple[Any, Any]:
+def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]:
     """Returns the request that the coordinator got, and the response as a client decodes it."""
-    groups = answer if isinstance(answer, Groups) else Groups(answer)
+    groups = result if isinstance(result, Groups) else Groups(result)
     context = RequestContext(
         broker=SimpleNamespace(groups=groups, image=None, authorizer=open_authorizer()),  # type: ignore[arg-type]
         client=NOBODY,
@@ -125,11 +125,11 @@ def join_fields(version: int) -> dict[str, Any]:
 
 @versions("join_group")
 def test_join(version: int) -> None:
-    answer = JoinAnswer(
+    result = JoinResult(
         *(ErrorCode.NONE, "m-1", 7, "consumer", "range", "m-1", True),
         (JoinedMember("m-1", "i-1", b"r"), JoinedMember("m-2", None, b"")),
     )
-    asked, response = call("join_group", version, answer, **join_fields(version))
+    asked, response = call("join_group", version, result, **join_fields(version))
     assert asked == JoinRequest(
         group_id="g",
         member_id="m-1",
@@ -157,8 +157,8 @@ def test_join(version: int) -> None:
 
 @versions("join_group")
 def test_a_refused_join(version: int) -> None:
-    answer = JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, "m-9")
-    _, response = call("join_group", version, answer, **join_fields(version))
+    result = JoinResult(ErrorCode.MEMBER_ID_REQUIRED, "m-9")
+    _, response = call("join_group", version, result, **join_fields(version))
     assert (response.error_code, response.generation_id, response.leader) == (ErrorCode.MEMBER_ID_REQUIRED, -1, "")
     assert (response.member_id, response.members) == ("m-9", ())
     assert response.protocol_name == (None if version >= 7 else "")
@@ -179,8 +179,8 @@ def sync_fields(version: int, **changes: Any) -> dict[str, Any]:
 
 @versions("sync_group")
 def test_sync(version: int) -> None:
-    answer = SyncAnswer(ErrorCode.NONE, "consumer", "range", b"a")
-    asked, response = call("sync_group", version, answer, **sync_fields(version))
+    result = SyncResult(ErrorCode.NONE, "consumer", "range", b"a")
+    asked, response = call("sync_group", version, result, **sync_fields(version))
     assert asked == SyncRequest(
         group_id="g",
         generation_id=7,
@@ -197,13 +197,13 @@ def test_sync(version: int) -> None:
 
 @versions("sync_group")
 def test_a_refused_sync(version: int) -> None:
-    _, response = call("sync_group", version, SyncAnswer(ErrorCode.ILLEGAL_GENERATION), **sync_fields(version))
+    _, response = call("sync_group", version, SyncResult(ErrorCode.ILLEGAL_GENERATION), **sync_fields(version))
     assert (response.error_code, response.assignment) == (ErrorCode.ILLEGAL_GENERATION, b"")
 
 
 @pytest.mark.parametrize("absent", ["protocol_type", "protocol_name"])
 def test_a_sync_of_version_5_must_name_the_protocol(absent: str) -> None:
-    asked, response = call("sync_group", 5, SyncAnswer(ErrorCode.NONE), **sync_fields(5, **{absent: None}))
+    asked, response = call("sync_group", 5, SyncResult(ErrorCode.NONE), **sync_fields(5, **{absent: None}))
     assert asked is None
     assert response.error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
@@ -221,7 +221,7 @@ class Leavers(Groups):
 
     def _ask(self, request: Any) -> Any:
         self.asked = request
-        return LeaveAnswer(ErrorCode.NONE, tuple(zip(request.members, self.answer, strict=True)))
+        return LeaveResult(ErrorCode.NONE, tuple(zip(request.members, self.response, strict=True)))
 
 
 @versions("leave_group")
@@ -241,14 +241,14 @@ def test_leave(version: int) -> None:
     asked, response = call("leave_group", version, Leavers(errors), group_id="g", members=members)
     assert [member.reason for member in asked.members] == ["enough" if version >= 5 else None, None]
     assert response.error_code == 0
-    answers = [(member.member_id, member.group_instance_id, member.error_code) for member in response.members]
-    assert answers == [("m-1", None, 0), ("", "i-2", ErrorCode.UNKNOWN_MEMBER_ID)]
+    responses = [(member.member_id, member.group_instance_id, member.error_code) for member in response.members]
+    assert responses == [("m-1", None, 0), ("", "i-2", ErrorCode.UNKNOWN_MEMBER_ID)]
 
 
 @versions("leave_group")
 def test_a_refused_leave(version: int) -> None:
-    answer = LeaveAnswer(ErrorCode.NOT_COORDINATOR)
-    _, response = call("leave_group", version, answer, group_id="g", member_id="m-1", members=())
+    result = LeaveResult(ErrorCode.NOT_COORDINATOR)
+    _, response = call("leave_group", version, result, group_id="g", member_id="m-1", members=())
     assert response.error_code == ErrorCode.NOT_COORDINATOR
 
 

@@ -62,7 +62,7 @@ def leads(handlers: Handlers) -> bool | None:
     return None if partition is None else partition.leader is not None
 
 
-async def with_turns(answer: Awaitable[Any]) -> tuple[Any, int]:
+async def with_turns(response: Awaitable[Any]) -> tuple[Any, int]:
     """Returns the answer, and how many time slices other tasks had before it."""
     count = 0
 
@@ -72,7 +72,7 @@ async def with_turns(answer: Awaitable[Any]) -> tuple[Any, int]:
         if not answered.done():
             asyncio.get_running_loop().call_soon(another_turn)
 
-    answered = asyncio.ensure_future(answer)
+    answered = asyncio.ensure_future(response)
     another_turn()
     return await answered, count
 
@@ -81,8 +81,8 @@ async def listed(handlers: Handlers, version: int, timestamp: int, **values: Any
     request = {"replica_id": values.pop("replica_id", -1), "isolation_level": values.pop("isolation_level", 0)}
     partition = {"partition_index": 0, "timestamp": timestamp, "current_leader_epoch": -1, **values}
     topics = [{"name": partition.pop("topic", "t"), "partitions": [partition]}]
-    answer = await handlers.ask_async("list_offsets", version, topics=topics, **request)
-    [found] = answer.topics[0].partitions
+    response = await handlers.ask_async("list_offsets", version, topics=topics, **request)
+    [found] = response.topics[0].partitions
     return found.error_code.name, found.timestamp, found.offset, getattr(found, "leader_epoch", 0)
 
 
@@ -121,8 +121,8 @@ def test_offsets_that_cannot_be_told(version: int) -> None:
         if version >= 4:
             assert (await listed(handlers(1), version, LATEST, current_leader_epoch=7))[0] == "unknown_leader_epoch"
         twice = [{"name": "t", "partitions": [{"partition_index": 0, "timestamp": LATEST}] * 2}]
-        answer = await handlers(1).ask_async("list_offsets", version, replica_id=-1, topics=twice)
-        errors = [partition.error_code for topic in answer.topics for partition in topic.partitions]
+        response = await handlers(1).ask_async("list_offsets", version, replica_id=-1, topics=twice)
+        errors = [partition.error_code for topic in response.topics for partition in topic.partitions]
         assert errors == [ErrorCode.invalid_request] * 2
         # A new leader does not know yet which high watermark its predecessor reported (KIP-207).
         leader = handlers(1).broker.replica_manager.partitions.get("t", 0)
@@ -144,10 +144,10 @@ def test_where_epochs_end(version: int) -> None:
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:
         async def ended(number: int, epoch: int, current: int = -1, topic: str = "t") -> tuple[str, int, int]:
             partition = {"partition": 0, "leader_epoch": epoch, "current_leader_epoch": current}
-            answer = await handlers(number).ask_async(
+            response = await handlers(number).ask_async(
                 "offset_for_leader_epoch", version, topics=[{"topic": topic, "partitions": [partition]}]
             )
-            [found] = answer.topics[0].partitions
+            [found] = response.topics[0].partitions
             return found.error_code.name, found.leader_epoch, found.end_offset
 
         assert await ended(1, 0) == ("none", 0, 5)
@@ -166,10 +166,10 @@ def test_records_are_deleted(version: int) -> None:
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:
         partitions = [{"partition_index": 0, "offset": 3}, {"partition_index": 8, "offset": 3}]
         topics = [{"name": "t", "partitions": partitions}, {"name": "u", "partitions": partitions[:1]}]
-        answer = await handlers(1).ask_async("delete_records", version, topics=topics, timeout=5_000)
+        response = await handlers(1).ask_async("delete_records", version, topics=topics, timeout=5_000)
         assert [
             (topic.name, each.partition_index, each.error_code.name, each.low_watermark)
-            for topic in answer.topics
+            for topic in response.topics
             for each in topic.partitions
         ] == [
             ("t", 0, "none", 3),
@@ -208,8 +208,8 @@ def test_others_have_their_turn_while_many_logs_are_told_of(monkeypatch: pytest.
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:
         cluster.create_topic("many", [[2]] * 50)
         await cluster.until(lambda: len(handlers(2).broker.log_manager.logs) == 51)
-        answer, count = await with_turns(handlers(2).ask_async("describe_log_dirs", 5, topics=None))
-        [folder] = answer.results
+        response, count = await with_turns(handlers(2).ask_async("describe_log_dirs", 5, topics=None))
+        [folder] = response.results
         assert [(topic.name, len(topic.partitions)) for topic in folder.topics] == [("many", 50), ("t", 1)]
         assert count > 50
 
@@ -224,8 +224,8 @@ def test_producers_of_a_partition() -> None:
             {"name": "u v", "partition_indexes": (0,)},
         ]
         for number in (1, 2):
-            answer = await handlers(number).ask_async("describe_producers", 0, topics=topics)
-            partitions = [partition for topic in answer.topics for partition in topic.partitions]
+            response = await handlers(number).ask_async("describe_producers", 0, topics=topics)
+            partitions = [partition for topic in response.topics for partition in topic.partitions]
             assert [partition.error_code.name for partition in partitions] == [
                 "none",
                 "unknown_topic_or_partition",
@@ -249,9 +249,9 @@ def test_others_have_their_turn_while_many_producers_are_told_of(monkeypatch: py
                 [PartitionProduce("t", None, 0, None, bytes(batch))], 1, 1_000
             )
         topics = [{"name": "t", "partition_indexes": (0, 0)}] * 2
-        answer, count = await with_turns(handlers(1).ask_async("describe_producers", 0, topics=topics))
-        [partition] = answer.topics[0].partitions  # a partition that is named twice is answered once
+        response, count = await with_turns(handlers(1).ask_async("describe_producers", 0, topics=topics))
+        [partition] = response.topics[0].partitions  # a partition that is named twice is answered once
         assert [producer.producer_id for producer in partition.active_producers] == [77, *range(100, 150)]
-        assert len(answer.topics) == 1 and count > 50
+        assert len(response.topics) == 1 and count > 50
 
     asking(test)

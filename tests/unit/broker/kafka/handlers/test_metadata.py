@@ -27,12 +27,12 @@ def handlers_of(*brokers: int, **handlers: Any) -> Handlers:
     return Handlers(cluster_of(*brokers), **handlers)
 
 
-def names(answer: Any) -> list[str | None]:
-    return [topic.name for topic in answer.topics]
+def names(response: Any) -> list[str | None]:
+    return [topic.name for topic in response.topics]
 
 
-def errors(answer: Any) -> list[KafkaErrorCode]:
-    return [topic.error_code for topic in answer.topics]
+def errors(response: Any) -> list[KafkaErrorCode]:
+    return [topic.error_code for topic in response.topics]
 
 
 @pytest.mark.parametrize("version", versions_of("metadata"))
@@ -40,21 +40,21 @@ def test_all_topics_and_brokers(version: int) -> None:
     handlers = handlers_of(1, 2, 3)
     for name in ("b", "a", "__consumer_offsets", "__not_internal"):
         handlers.cluster.create_topic(name, 2, 3)
-    answer = handlers.ask("metadata", version, topics=None if version else [])
-    assert names(answer) == ["__consumer_offsets", "__not_internal", "a", "b"]
-    assert [broker.node_id for broker in answer.brokers] == [1, 2, 3]
-    assert (answer.brokers[0].host, answer.brokers[0].port) == ("localhost", 9092)
-    assert [len(topic.partitions) for topic in answer.topics] == [2, 2, 2, 2]
-    first = answer.topics[2].partitions[0]
+    response = handlers.ask("metadata", version, topics=None if version else [])
+    assert names(response) == ["__consumer_offsets", "__not_internal", "a", "b"]
+    assert [broker.node_id for broker in response.brokers] == [1, 2, 3]
+    assert (response.brokers[0].host, response.brokers[0].port) == ("localhost", 9092)
+    assert [len(topic.partitions) for topic in response.topics] == [2, 2, 2, 2]
+    first = response.topics[2].partitions[0]
     wanted = handlers.image.topics["a"].partitions[0]
     assert (first.leader_id, first.replica_nodes, first.isr_nodes) == (wanted.leader, wanted.replicas, wanted.isr)
     if version >= 1:
-        assert [topic.is_internal for topic in answer.topics] == [True, False, False, False]
-        assert answer.controller_id == 1  # any broker accepts requests for the controller
+        assert [topic.is_internal for topic in response.topics] == [True, False, False, False]
+        assert response.controller_id == 1  # any broker accepts requests for the controller
     if version >= 2:
-        assert answer.cluster_id == handlers.image.cluster_id
+        assert response.cluster_id == handlers.image.cluster_id
     if version >= 10:
-        assert answer.topics[2].topic_id == handlers.image.topics["a"].topic_id
+        assert response.topics[2].topic_id == handlers.image.topics["a"].topic_id
     if version >= 1:
         assert handlers.ask("metadata", version, topics=[]).topics == ()
 
@@ -65,9 +65,9 @@ def test_partitions_of_brokers_that_are_gone(version: int) -> None:
     handlers.cluster.create_topic("shared", assignments=[[1, 2]])
     handlers.cluster.create_topic("lost", assignments=[[2]])
     handlers.cluster.fence(2)
-    answer = handlers.ask("metadata", version, topics=[{"name": "shared"}, {"name": "lost"}])
-    assert [broker.node_id for broker in answer.brokers] == [1]
-    shared, lost = (topic.partitions[0] for topic in answer.topics)
+    response = handlers.ask("metadata", version, topics=[{"name": "shared"}, {"name": "lost"}])
+    assert [broker.node_id for broker in response.brokers] == [1]
+    shared, lost = (topic.partitions[0] for topic in response.topics)
     assert (shared.leader_id, lost.leader_id) == (1, -1)
     assert lost.error_code is KafkaErrorCode.leader_not_available
     if version == 0:  # dead replicas are left out, which is reported as an error
@@ -87,11 +87,11 @@ def test_clients_keep_the_broker_that_answers_while_all_are_fenced(version: int)
     handlers = handlers_of(1, 2)
     handlers.cluster.create_topic("t", assignments=[[1, 2]])
     handlers.cluster.fence(1, 2)
-    answer = handlers.ask("metadata", version, topics=[{"name": "t"}])
-    assert [(broker.node_id, broker.port) for broker in answer.brokers] == [(1, 9092)]
-    assert answer.topics[0].partitions[0].leader_id == -1
+    response = handlers.ask("metadata", version, topics=[{"name": "t"}])
+    assert [(broker.node_id, broker.port) for broker in response.brokers] == [(1, 9092)]
+    assert response.topics[0].partitions[0].leader_id == -1
     if version >= 1:
-        assert answer.controller_id == 1
+        assert response.controller_id == 1
 
 
 @pytest.mark.parametrize("version", versions_of("metadata"))
@@ -103,7 +103,7 @@ def test_a_leader_without_the_listener(version: int) -> None:
     endpoints = {"GRPC": broker.endpoints["GRPC"]}
     kept = {**image.brokers, BrokerId(2): type(broker)(**{**fields_of(broker), "endpoints": endpoints})}
     other = type(image)(**{**fields_of(image), "brokers": kept})
-    handlers.cluster.state = type(handlers.cluster.state)(other, handlers.cluster.state.answers, 0)
+    handlers.cluster.state = type(handlers.cluster.state)(other, handlers.cluster.state.responses, 0)
     partition = handlers.ask("metadata", version, topics=[{"name": "a"}]).topics[0].partitions[0]
     assert partition.leader_id == -1
     error = KafkaErrorCode.listener_not_found if version >= 6 else KafkaErrorCode.leader_not_available
@@ -119,18 +119,18 @@ def test_topics_by_id() -> None:
     handlers.cluster.create_topic("a", 1, 1)
     known, unknown = handlers.image.topics["a"].topic_id, uuid4()
     for version in (12, 13):
-        answer = handlers.ask("metadata", version, topics=[{"topic_id": unknown}, {"topic_id": known}, {"name": "b"}])
+        response = handlers.ask("metadata", version, topics=[{"topic_id": unknown}, {"topic_id": known}, {"name": "b"}])
         # If one topic is named by id, the names are ignored, as in Apache Kafka, and no topic is created.
-        assert [(topic.name, topic.topic_id) for topic in answer.topics] == [("a", known), (None, unknown)]
-        assert errors(answer) == [NONE, KafkaErrorCode.unknown_topic_id]
+        assert [(topic.name, topic.topic_id) for topic in response.topics] == [("a", known), (None, unknown)]
+        assert errors(response) == [NONE, KafkaErrorCode.unknown_topic_id]
         assert "b" not in handlers.image.topics
 
 
 @pytest.mark.parametrize("topic", [{"name": None}, {"name": "a", "topic_id": UUID(int=5)}])
 @pytest.mark.parametrize("version", [10, 11])
 def test_versions_10_and_11_know_names_alone(version: int, topic: dict[str, Any]) -> None:
-    answer = handlers_of(1).ask("metadata", version, topics=[topic])
-    assert errors(answer) == [KafkaErrorCode.invalid_request]
+    response = handlers_of(1).ask("metadata", version, topics=[topic])
+    assert errors(response) == [KafkaErrorCode.invalid_request]
 
 
 @pytest.mark.parametrize("version", versions_of("metadata"))
@@ -138,21 +138,21 @@ def test_topics_come_to_be_when_they_are_asked_for(version: int) -> None:
     handlers = handlers_of(1)
     wanted = [{"name": name} for name in ("new", "no good", "new", "__consumer_offsets", "__cluster_metadata")]
     if version >= 4:
-        answer = handlers.ask("metadata", version, topics=wanted, allow_auto_topic_creation=False)
-        assert errors(answer)[0] is KafkaErrorCode.unknown_topic_or_partition
+        response = handlers.ask("metadata", version, topics=wanted, allow_auto_topic_creation=False)
+        assert errors(response)[0] is KafkaErrorCode.unknown_topic_or_partition
         assert not handlers.controllers.commands
-    answer = handlers.ask("metadata", version, topics=wanted, allow_auto_topic_creation=True)
-    assert dict(zip(names(answer), errors(answer), strict=True)) == {
+    response = handlers.ask("metadata", version, topics=wanted, allow_auto_topic_creation=True)
+    assert dict(zip(names(response), errors(response), strict=True)) == {
         "new": KafkaErrorCode.unknown_topic_or_partition,  # as in Kafka: the client's next request finds it
         "no good": KafkaErrorCode.invalid_topic_exception,
         "__consumer_offsets": KafkaErrorCode.unknown_topic_or_partition,  # the coordinator creates it
         "__cluster_metadata": KafkaErrorCode.unknown_topic_or_partition,
     }
-    assert names(answer).count("new") == 1
+    assert names(response).count("new") == 1
     assert handlers.waits == [handlers.image.end_offset]
-    answer = handlers.ask("metadata", version, topics=[{"name": "new"}])
-    assert errors(answer) == [NONE]
-    assert answer.topics[0].partitions[0].leader_id == 1
+    response = handlers.ask("metadata", version, topics=[{"name": "new"}])
+    assert errors(response) == [NONE]
+    assert response.topics[0].partitions[0].leader_id == 1
 
 
 def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
@@ -170,8 +170,8 @@ def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
 
 def test_no_topic_comes_to_be_where_that_is_switched_off() -> None:
     handlers = handlers_of(1, auto_create_topics=False)
-    answer = handlers.ask("metadata", topics=[{"name": "new"}], allow_auto_topic_creation=True)
-    assert errors(answer) == [KafkaErrorCode.unknown_topic_or_partition]
+    response = handlers.ask("metadata", topics=[{"name": "new"}], allow_auto_topic_creation=True)
+    assert errors(response) == [KafkaErrorCode.unknown_topic_or_partition]
     assert not handlers.controllers.commands
 
 
@@ -278,18 +278,18 @@ def test_thousands_of_topics_do_not_hold_up_others() -> None:
         topics[f"topic-{number}"] = TopicImage(f"topic-{number}", topic_id, (partition,) * 3)
     names_by_id = {topic.topic_id: name for name, topic in topics.items()}
     cluster.state = type(cluster.state)(
-        type(image)(**{**fields_of(image), "topics": topics, "topic_names": names_by_id}), cluster.state.answers, 0
+        type(image)(**{**fields_of(image), "topics": topics, "topic_names": names_by_id}), cluster.state.responses, 0
     )
     descriptions = TopicDescriptions().of(cluster.image, KAFKA_LISTENER, 12, 0)
     turns = 0
 
     async def main() -> list[bytes]:
         nonlocal turns
-        answer = asyncio.ensure_future(descriptions.topics(tuple(topics.values())))
-        while not answer.done():
+        response = asyncio.ensure_future(descriptions.topics(tuple(topics.values())))
+        while not response.done():
             turns += 1
             await asyncio.sleep(0)
-        return await answer
+        return await response
 
     assert len(asyncio.run(main())) == 10_000
     assert turns > 5
@@ -313,21 +313,21 @@ def test_who_names_a_topic_is_told_the_leader_once_there_is_a_new_one() -> None:
         unknown = await handlers.ask_async("metadata", newest, topics=[{"name": "missing"}])
         assert errors(unknown) == [KafkaErrorCode.unknown_topic_or_partition]
         for asked in (None, []):  # as administrators ask
-            answer = await handlers.ask_async("metadata", newest, topics=asked)
-            assert leader in {broker.node_id for broker in answer.brokers}
+            response = await handlers.ask_async("metadata", newest, topics=asked)
+            assert leader in {broker.node_id for broker in response.brokers}
         await asyncio.sleep(0.1)
         assert not any(request.done() for request in waiting)
         cluster.fence(leader)
         handlers.broker.lost_leaders.look_again()
-        for answer in await asyncio.gather(*waiting):
-            (led,) = answer.topics
+        for response in await asyncio.gather(*waiting):
+            (led,) = response.topics
             assert led.partitions[0].leader_id not in (-1, leader)
-            assert [broker.node_id for broker in answer.brokers] == [1, 2, 3], "librdkafka would lose a second"
-            assert answer.controller_id != leader
-        answer = await handlers.ask_async("metadata", newest, topics=[])
-        assert leader not in {broker.node_id for broker in answer.brokers}, "Java's admin client would wait for it"
+            assert [broker.node_id for broker in response.brokers] == [1, 2, 3], "librdkafka would lose a second"
+            assert response.controller_id != leader
+        response = await handlers.ask_async("metadata", newest, topics=[])
+        assert leader not in {broker.node_id for broker in response.brokers}, "Java's admin client would wait for it"
         await asyncio.sleep(1)
-        answer = await handlers.ask_async("metadata", newest, topics=[{"name": "led"}])
-        assert leader not in {broker.node_id for broker in answer.brokers}
+        response = await handlers.ask_async("metadata", newest, topics=[{"name": "led"}])
+        assert leader not in {broker.node_id for broker in response.brokers}
 
     run_virtual(main)

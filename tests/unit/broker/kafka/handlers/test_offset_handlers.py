@@ -17,11 +17,11 @@ from harness.metadata_cluster import cluster_of
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
 from klamm.broker.groups.group_request import (
     CommittedOffset,
-    OffsetCommitAnswer,
     OffsetCommitRequest,
-    OffsetDeleteAnswer,
-    OffsetFetchAnswer,
+    OffsetCommitResult,
+    OffsetDeleteResult,
     OffsetFetchRequest,
+    OffsetFetchResult,
     TransactionOffsetCommitRequest,
 )
 from klamm.broker.kafka.client_library import ClientLibrary
@@ -39,34 +39,34 @@ NO_ID = uuid.UUID(int=12345)
 class Groups:
     """Records the requests that it gets, and returns prepared answers."""
 
-    def __init__(self, **answers: Any) -> None:
-        self.answers = answers
+    def __init__(self, **responses: Any) -> None:
+        self.responses = responses
         self.asked: list[Any] = []
 
     async def find(self, group_id: str) -> Any:
-        return self.answers["find"][group_id]
+        return self.responses["find"][group_id]
 
-    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
         self.asked.append(request)
-        errors: Iterable[ErrorCode] = self.answers["commit"]
-        return OffsetCommitAnswer(tuple(errors))
+        errors: Iterable[ErrorCode] = self.responses["commit"]
+        return OffsetCommitResult(tuple(errors))
 
-    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitAnswer:
+    async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         return await self.commit_offsets(request)  # type: ignore[arg-type]  # it only looks at what it was given
 
-    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchAnswer:
+    async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         self.asked.append(request)
-        answer: OffsetFetchAnswer = self.answers["fetch"]
-        return answer
+        response: OffsetFetchResult = self.responses["fetch"]
+        return response
 
-    async def delete_offsets(self, group_id: str, partitions: Any) -> OffsetDeleteAnswer:
+    async def delete_offsets(self, group_id: str, partitions: Any) -> OffsetDeleteResult:
         self.asked.append((group_id, list(partitions)))
-        answer: OffsetDeleteAnswer = self.answers["delete"]
-        return answer
+        response: OffsetDeleteResult = self.responses["delete"]
+        return response
 
 
-def handlers(**answers: Any) -> tuple[Handlers, Groups]:
-    groups = Groups(**answers)
+def handlers(**responses: Any) -> tuple[Handlers, Groups]:
+    groups = Groups(**responses)
     made = Handlers(cluster_of(1), groups=groups)
     for name in ("a", "b"):
         made.cluster.create_topic(name, 3, 1)
@@ -225,7 +225,7 @@ def test_t26_a_producer_whose_transaction_took_too_long_is_told_to_abort_not_to_
 
 # --- OffsetFetch ------------------------------------------------------------------------------------------------
 
-FETCHED = OffsetFetchAnswer(
+FETCHED = OffsetFetchResult(
     NONE,
     (
         CommittedOffset("a", 0, Offset(7), LeaderEpoch(2), "m"),
@@ -271,7 +271,7 @@ def test_offset_fetch_of_all(version: int) -> None:
     made, groups = handlers()
     ids = {name: topic.topic_id for name, topic in made.image.topics.items()}
     offsets = tuple(replace(each, topic_id=ids[each.topic]) for each in FETCHED.offsets)
-    groups.answers["fetch"] = OffsetFetchAnswer(NONE, offsets)
+    groups.responses["fetch"] = OffsetFetchResult(NONE, offsets)
     response = made.ask("offset_fetch", version, **fetch_values(made, version, None))
     assert groups.asked[0].partitions is None
     topics = of_group(response, version).topics
@@ -283,7 +283,7 @@ def test_offset_fetch_of_all(version: int) -> None:
 
 @pytest.mark.parametrize("version", versions_of("offset_fetch"))
 def test_offset_fetch_that_is_refused(version: int) -> None:
-    made, _ = handlers(fetch=OffsetFetchAnswer(ErrorCode.NOT_COORDINATOR))
+    made, _ = handlers(fetch=OffsetFetchResult(ErrorCode.NOT_COORDINATOR))
     response = made.ask("offset_fetch", version, **fetch_values(made, version, {"a": (0, 1)}))
     if version == 1:
         errors = [each.error_code for each in response.topics[0].partitions]
@@ -298,7 +298,7 @@ def test_offset_fetch_that_is_refused(version: int) -> None:
 def test_librdkafka_loses_its_connection_instead_of_an_error_that_it_would_not_retry(
     version: int, error: ErrorCode
 ) -> None:
-    made, _ = handlers(fetch=OffsetFetchAnswer(error))
+    made, _ = handlers(fetch=OffsetFetchResult(error))
     made.library = ClientLibrary.LIBRDKAFKA
     with pytest.raises(ReconnectError, match=error.name):
         made.ask("offset_fetch", version, **fetch_values(made, version, {"a": (0,)}))
@@ -306,14 +306,14 @@ def test_librdkafka_loses_its_connection_instead_of_an_error_that_it_would_not_r
 
 @pytest.mark.parametrize("error", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.GROUP_AUTHORIZATION_FAILED])
 def test_librdkafka_gets_the_other_errors_of_offset_fetch(error: ErrorCode) -> None:
-    made, _ = handlers(fetch=OffsetFetchAnswer(error))
+    made, _ = handlers(fetch=OffsetFetchResult(error))
     made.library = ClientLibrary.LIBRDKAFKA
     response = made.ask("offset_fetch", 9, **fetch_values(made, 9, {"a": (0,)}))
     assert of_group(response, 9).error_code == error
 
 
 def test_offset_fetch_of_a_topic_id_that_is_not_there() -> None:
-    made, groups = handlers(fetch=OffsetFetchAnswer(NONE, FETCHED.offsets[:1]))
+    made, groups = handlers(fetch=OffsetFetchResult(NONE, FETCHED.offsets[:1]))
     response = made.ask("offset_fetch", 10, **fetch_values(made, 10, {"gone": (0, 1), "a": (0,)}))
     assert groups.asked[0].partitions == (("a", 0),)
     errors = [[each.error_code for each in topic.partitions] for topic in response.groups[0].topics]
@@ -322,7 +322,7 @@ def test_offset_fetch_of_a_topic_id_that_is_not_there() -> None:
 
 def test_offset_fetch_of_a_topic_id_whose_name_the_coordinator_knows_as_another_topics() -> None:
     committed = tuple(replace(each, topic_id=NO_ID) for each in FETCHED.offsets[:1])
-    made, _ = handlers(fetch=OffsetFetchAnswer(NONE, committed))
+    made, _ = handlers(fetch=OffsetFetchResult(NONE, committed))
     for version, offset in ((9, 7), (10, -1)):
         response = made.ask("offset_fetch", version, **fetch_values(made, version, {"a": (0,)}))
         (partition,) = response.groups[0].topics[0].partitions
@@ -346,7 +346,7 @@ def test_a_group_that_is_asked_for_twice_is_answered_once_and_refused_where_the_
 def test_others_have_their_turn_while_many_offsets_are_written(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
     offsets = tuple(CommittedOffset(f"t{number}", 0, Offset(number)) for number in range(100))
-    made, _ = handlers(fetch=OffsetFetchAnswer(NONE, offsets))
+    made, _ = handlers(fetch=OffsetFetchResult(NONE, offsets))
 
     async def main() -> None:
         asked = asyncio.create_task(made.ask_async("offset_fetch", version, **fetch_values(made, version, None)))
@@ -369,12 +369,12 @@ def test_offset_delete() -> None:
     )
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     made, groups = handlers(
-        delete=OffsetDeleteAnswer(NONE, (NONE, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, unknown, unknown))
+        delete=OffsetDeleteResult(NONE, (NONE, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, unknown, unknown))
     )
     response = made.ask("offset_delete", 0, group_id="g", topics=topics)
     assert groups.asked == [("g", [("a", 0), ("a", 1), ("gone", 0), ("gone", 1)])]
     errors = [[each.error_code for each in topic.partitions] for topic in response.topics]
     assert errors == [[NONE, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC], [unknown, unknown]]
-    made, _ = handlers(delete=OffsetDeleteAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
+    made, _ = handlers(delete=OffsetDeleteResult(ErrorCode.GROUP_ID_NOT_FOUND))
     response = made.ask("offset_delete", 0, group_id="g", topics=topics)
     assert (response.error_code, response.topics) == (ErrorCode.GROUP_ID_NOT_FOUND, ())

@@ -94,8 +94,8 @@ def upsertion(name: str, mechanism: int = 1) -> dict[str, Any]:
 
 
 def alter_users(handlers: Handlers, **changes: Any) -> dict[str, ErrorCode]:
-    answer = handlers.ask("alter_user_scram_credentials", 0, **{"deletions": [], "upsertions": [], **changes})
-    return {result.user: result.error_code for result in answer.results}
+    response = handlers.ask("alter_user_scram_credentials", 0, **{"deletions": [], "upsertions": [], **changes})
+    return {result.user: result.error_code for result in response.results}
 
 
 def test_users_are_created_described_and_deleted_and_no_password_is_kept(handlers: Handlers) -> None:
@@ -129,10 +129,10 @@ def alter_quota(handlers: Handlers, entity: dict[str, str | None], **limits: flo
 
 def quotas(handlers: Handlers, *components: tuple[str, int, str | None], strict: bool = False) -> Any:
     wanted = [{"entity_type": kind, "match_type": how, "match": name} for kind, how, name in components]
-    answer = handlers.ask("describe_client_quotas", 1, components=wanted, strict=strict)
-    if answer.error_code is not ErrorCode.none:
-        return answer.error_code
-    return [{part.entity_type: part.entity_name for part in entry.entity} for entry in answer.entries]
+    response = handlers.ask("describe_client_quotas", 1, components=wanted, strict=strict)
+    if response.error_code is not ErrorCode.none:
+        return response.error_code
+    return [{part.entity_type: part.entity_name for part in entry.entity} for entry in response.entries]
 
 
 def test_quotas_are_set_found_and_removed(handlers: Handlers) -> None:

@@ -107,11 +107,11 @@ def test_another_connection_is_answered_before_many_records_are_looked_through(
         async with served.client() as slow, served.client() as quick:
             await quick.call("api_versions", 0)
             send(slow, "compacted", keyed(3 * MANY))
-            answer = asyncio.ensure_future(receive(slow))
+            response = asyncio.ensure_future(receive(slow))
             await begun.wait()
             await quick.call("api_versions", 0)
-            assert not answer.done()
-            [outcome] = (await answer)[1]
+            assert not response.done()
+            [outcome] = (await response)[1]
             assert outcome.error_code is ErrorCode.none
             assert [header.record_count for header in stored(broker, "compacted")] == [3 * MANY]
 
@@ -147,13 +147,13 @@ def test_another_connection_is_answered_while_a_large_batch_is_compressed_anew(t
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as slow, served.client() as quick:
             send(slow, "squeezed", LARGE)
-            answer = asyncio.ensure_future(receive(slow))
+            response = asyncio.ensure_future(receive(slow))
             await soon(gate.entered.is_set)
             await quick.call("api_versions", 0)
-            assert not answer.done()
+            assert not response.done()
             await soon(lambda: served.listener.limits._held_bytes > len(LARGE))  # it is not in the log yet
             gate.open()
-            [outcome] = (await answer)[1]
+            [outcome] = (await response)[1]
             assert outcome.error_code is ErrorCode.none
             [header] = stored(broker, "squeezed")
             assert header.compression == 1

@@ -31,13 +31,13 @@ def test_each_batch_is_answered_as_kafka_answers_it(tmp_path: Path) -> None:
                 topic = f"topic-{number}"
                 await broker.create_topic(topic, [1], **strange.topic)
                 now_ms = int(time.time() * 1000)
-                answer = await produce_one(client, topic, strange.batch(now_ms))
-                wrong = tuple(error.batch_index for error in answer.record_errors)
-                assert (name, answer.error_code.value, wrong) == (name, strange.klamm_error, strange.wrong_records)
-                assert bool(answer.error_message) == bool(answer.error_code.value), name
-                if answer.error_code.value:
+                response = await produce_one(client, topic, strange.batch(now_ms))
+                wrong = tuple(error.batch_index for error in response.record_errors)
+                assert (name, response.error_code.value, wrong) == (name, strange.klamm_error, strange.wrong_records)
+                assert bool(response.error_message) == bool(response.error_code.value), name
+                if response.error_code.value:
                     continue
-                written = stored(broker, topic, answer.base_offset)
+                written = stored(broker, topic, response.base_offset)
                 records = scan_records(records_of(written, parse_header(written)), strange.count)
                 assert [delta for _, _, delta, _, _ in records] == list(range(strange.count)), name
 
@@ -68,15 +68,15 @@ def test_a_broker_that_does_not_validate_records_trusts_the_header(tmp_path: Pat
             await broker.create_topic("topic", [1])
             await broker.create_topic("compacted", [1], **COMPACTED)
             now_ms = int(time.time() * 1000)
-            answers = []
+            responses = []
             for topic, name in (
                 ("topic", "gzip that is none"),
                 ("topic", "a negative count"),
                 ("compacted", "gzip that is none"),
             ):
-                answers.append((await produce_one(client, topic, STRANGE[name].batch(now_ms))).error_code.value)
+                responses.append((await produce_one(client, topic, STRANGE[name].batch(now_ms))).error_code.value)
             far = batch(record(), 1, now_ms=now_ms, newest=10**9)
-            answers.append((await produce_one(client, "topic", far)).error_code.value)
-            assert answers == [NONE, INVALID_RECORD, INVALID_RECORD, INVALID_TIMESTAMP]
+            responses.append((await produce_one(client, "topic", far)).error_code.value)
+            assert responses == [NONE, INVALID_RECORD, INVALID_RECORD, INVALID_TIMESTAMP]
 
     run_as_a_broker_does(main())

@@ -21,7 +21,7 @@ def creatable(name: str, **values: Any) -> dict[str, Any]:
 def test_topics_are_created_one_by_one(version: int) -> None:
     handlers = Handlers(cluster_of(1, 2))
     handlers.cluster.create_topic("taken", 1, 1)
-    answer = handlers.ask(
+    response = handlers.ask(
         "create_topics",
         version,
         timeout=MINUTE,
@@ -38,7 +38,7 @@ def test_topics_are_created_one_by_one(version: int) -> None:
             creatable("many", replication_factor=3),
         ],
     )
-    outcomes = {topic.name: topic for topic in answer.topics}
+    outcomes = {topic.name: topic for topic in response.topics}
     assert {name: topic.error_code.name for name, topic in outcomes.items()} == {
         "a": "none",
         "manual": "none",
@@ -50,9 +50,9 @@ def test_topics_are_created_one_by_one(version: int) -> None:
         "worse": "invalid_config",
         "many": "invalid_replication_factor",
     }
-    assert [topic.name for topic in answer.topics] == list(dict.fromkeys(topic.name for topic in answer.topics))
+    assert [topic.name for topic in response.topics] == list(dict.fromkeys(topic.name for topic in response.topics))
     assert outcomes["a"].error_message is None
-    assert all(topic.error_message for topic in answer.topics if topic.error_code is not ErrorCode.none)
+    assert all(topic.error_message for topic in response.topics if topic.error_code is not ErrorCode.none)
     assert outcomes["twice"].error_message == "Duplicate topic name."
     image = handlers.image
     assert set(image.topics) == {"taken", "a", "manual"}
@@ -73,12 +73,12 @@ def test_topics_are_created_one_by_one(version: int) -> None:
 @pytest.mark.parametrize("version", versions_of("create_topics"))
 def test_validate_only_and_no_time(version: int) -> None:
     handlers = Handlers(cluster_of(1))
-    answer = handlers.ask("create_topics", version, topics=[creatable("a")], timeout=MINUTE, validate_only=True)
-    assert answer.topics[0].error_code is ErrorCode.none
+    response = handlers.ask("create_topics", version, topics=[creatable("a")], timeout=MINUTE, validate_only=True)
+    assert response.topics[0].error_code is ErrorCode.none
     assert not handlers.image.topics
     for timeout in (0, -1):
-        answer = handlers.ask("create_topics", version, topics=[creatable("a"), creatable("b")], timeout=timeout)
-        assert [topic.error_code for topic in answer.topics] == [ErrorCode.request_timed_out] * 2
+        response = handlers.ask("create_topics", version, topics=[creatable("a"), creatable("b")], timeout=timeout)
+        assert [topic.error_code for topic in response.topics] == [ErrorCode.request_timed_out] * 2
     assert handlers.ask("create_topics", version, topics=[], timeout=MINUTE).topics == ()
 
 
@@ -89,8 +89,8 @@ def test_topics_are_deleted_by_name(version: int) -> None:
         handlers.cluster.create_topic(name, 1, 1)
     wanted = ["a", "unknown", "c", "c", ""]
     topics = {"topic_names": wanted, "topics": [{"name": name} for name in wanted]}
-    answer = handlers.ask("delete_topics", version, timeout=MINUTE, **topics)
-    assert {topic.name: topic.error_code.name for topic in answer.responses} == {
+    response = handlers.ask("delete_topics", version, timeout=MINUTE, **topics)
+    assert {topic.name: topic.error_code.name for topic in response.responses} == {
         "a": "none",
         "unknown": "unknown_topic_or_partition",
         "c": "invalid_request",
@@ -98,9 +98,9 @@ def test_topics_are_deleted_by_name(version: int) -> None:
     }
     assert set(handlers.image.topics) == {"b", "c"}
     if version >= 5:
-        assert [bool(topic.error_message) for topic in answer.responses] == [False, True, True, True]
-    answer = handlers.ask("delete_topics", version, timeout=0, topic_names=["b"], topics=[{"name": "b"}])
-    assert answer.responses[0].error_code is ErrorCode.request_timed_out
+        assert [bool(topic.error_message) for topic in response.responses] == [False, True, True, True]
+    response = handlers.ask("delete_topics", version, timeout=0, topic_names=["b"], topics=[{"name": "b"}])
+    assert response.responses[0].error_code is ErrorCode.request_timed_out
 
 
 def test_topics_are_deleted_by_id() -> None:
@@ -109,7 +109,7 @@ def test_topics_are_deleted_by_id() -> None:
         handlers.cluster.create_topic(name, 1, 1)
     ids = {name: topic.topic_id for name, topic in handlers.image.topics.items()}
     unknown = uuid4()
-    answer = handlers.ask(
+    response = handlers.ask(
         "delete_topics",
         6,
         timeout=MINUTE,
@@ -124,7 +124,7 @@ def test_topics_are_deleted_by_id() -> None:
             {"name": None, "topic_id": ids["d"]},
         ],
     )
-    outcomes = [(topic.name, topic.topic_id, topic.error_code.name) for topic in answer.responses]
+    outcomes = [(topic.name, topic.topic_id, topic.error_code.name) for topic in response.responses]
     assert ("a", ids["a"], "none") in outcomes
     assert (None, unknown, "unknown_topic_id") in outcomes
     assert ("b", ids["b"], "invalid_request") in outcomes
@@ -141,8 +141,8 @@ def test_internal_topics_do_not_grow() -> None:
     handlers.cluster.create_topic("__consumer_offsets", 3, 1)
     topics = [{"name": "__consumer_offsets", "count": 7, "assignments": None}]
     for validate_only in (True, False):
-        answer = handlers.ask("create_partitions", 3, topics=topics, timeout=MINUTE, validate_only=validate_only)
-        [result] = answer.results
+        response = handlers.ask("create_partitions", 3, topics=topics, timeout=MINUTE, validate_only=validate_only)
+        [result] = response.results
         assert result.error_code is ErrorCode.invalid_topic_exception
         assert "__consumer_offsets" in result.error_message
     assert len(handlers.image.topics["__consumer_offsets"].partitions) == 3
@@ -153,7 +153,7 @@ def test_topics_get_more_partitions(version: int) -> None:
     handlers = Handlers(cluster_of(1, 2))
     for name in ("placed", "assigned", "none", "full", "twice"):
         handlers.cluster.create_topic(name, 2, 1)
-    answer = handlers.ask(
+    response = handlers.ask(
         "create_partitions",
         version,
         timeout=MINUTE,
@@ -167,7 +167,7 @@ def test_topics_get_more_partitions(version: int) -> None:
             {"name": "unknown", "count": 3},
         ],
     )
-    assert {result.name: result.error_code.name for result in answer.results} == {
+    assert {result.name: result.error_code.name for result in response.results} == {
         "placed": "none",
         "assigned": "none",
         "none": "invalid_replica_assignment",

@@ -17,7 +17,7 @@ from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
     InitProducerIdRequest,
-    ProducerAnswer,
+    ProducerResult,
     TransactionDescription,
     TransactionFilter,
     TransactionList,
@@ -43,20 +43,20 @@ ONGOING = TransactionDescription(
 class Coordinator:
     """Notes what it is asked, and answers what it is told to."""
 
-    answer: Any = None
+    response: Any = None
     asked: list[Any] = field(default_factory=list)
 
     async def _ask(self, *request: Any) -> Any:
         self.asked += request
-        return self.answer
+        return self.response
 
     async def find(self, key: str) -> BrokerId | ErrorCode:
         return BrokerId(1) if key == "payments" else ErrorCode.COORDINATOR_NOT_AVAILABLE
 
-    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerAnswer:
+    async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
         return await self._ask(request)  # type: ignore[no-any-return]
 
-    async def end(self, request: EndTransactionRequest) -> ProducerAnswer:
+    async def end(self, request: EndTransactionRequest) -> ProducerResult:
         return await self._ask(request)  # type: ignore[no-any-return]
 
     async def add_partitions(self, request: AddPartitionsRequest) -> Sequence[ErrorCode]:
@@ -72,16 +72,16 @@ class Coordinator:
         return await self._ask(wanted)  # type: ignore[no-any-return]
 
 
-def handlers(answer: Any = None, **parts: Any) -> tuple[Handlers, Coordinator]:
-    cluster, coordinator = MetadataCluster(), Coordinator(answer)
+def handlers(response: Any = None, **parts: Any) -> tuple[Handlers, Coordinator]:
+    cluster, coordinator = MetadataCluster(), Coordinator(response)
     cluster.become_controller()
     cluster.register(1)
     cluster.unfence(1)
     return Handlers(cluster, transactions=coordinator, **parts), coordinator
 
 
-def producer(epoch: int) -> ProducerAnswer:
-    return ProducerAnswer(ErrorCode.NONE, ProducerId(5), ProducerEpoch(epoch))
+def producer(epoch: int) -> ProducerResult:
+    return ProducerResult(ErrorCode.NONE, ProducerId(5), ProducerEpoch(epoch))
 
 
 @pytest.mark.parametrize("version", versions_of("init_producer_id"))
@@ -99,7 +99,7 @@ def test_a_transactional_producer_gets_its_id_from_the_coordinator(version: int)
     assert (response.error_code.value, response.producer_id, response.producer_epoch) == (0, 5, 3)
     client = ("test", "/127.0.0.1", ClientConnection(0, 0))
     assert coordinator.asked == [InitProducerIdRequest("payments", 60_000, *had, *client)]  # type: ignore[arg-type]
-    coordinator.answer = ProducerAnswer(FENCED)
+    coordinator.response = ProducerResult(FENCED)
     response = made.ask("init_producer_id", version, transactional_id="payments", transaction_timeout=60_000)
     assert response.error_code.value == (90 if version >= 4 else 47)
 
@@ -118,14 +118,14 @@ def test_the_end_of_a_transaction(version: int) -> None:
     ]
     if protocol == 2:
         assert (response.producer_id, response.producer_epoch) == (5, 3)
-    coordinator.answer = ProducerAnswer(FENCED)
+    coordinator.response = ProducerResult(FENCED)
     assert made.ask("end_txn", version, **request).error_code.value == (90 if version >= 2 else 47)
 
 
 @pytest.mark.parametrize("version", versions_of("end_txn"))
 def test_t26_a_commit_after_the_time_out_gets_an_error_that_streams_and_older_producers_survive(version: int) -> None:
     """Kafka Streams 4.3 stops for good after TRANSACTION_ABORTABLE, and makes a new producer after PRODUCER_FENCED."""
-    made, _ = handlers(ProducerAnswer(ErrorCode.TRANSACTION_ABORTABLE))
+    made, _ = handlers(ProducerResult(ErrorCode.TRANSACTION_ABORTABLE))
     request = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2, "committed": True}
     told = ErrorCode.PRODUCER_FENCED if version >= 4 else ErrorCode.INVALID_PRODUCER_ID_MAPPING
     assert made.ask("end_txn", version, **request).error_code.value == told.value
@@ -148,7 +148,7 @@ def test_partitions_are_added_in_the_order_of_the_request(version: int) -> None:
     ] == [("a", [(0, 55), (9, 3)]), ("b", [(1, 55)])]
     (asked,) = coordinator.asked
     assert list(asked.partitions) == [("a", 0, None), ("a", 9, None), ("b", 1, None)]
-    coordinator.answer = [FENCED] * 3
+    coordinator.response = [FENCED] * 3
     topic = made.ask("add_partitions_to_txn", version, **request).results_by_topic_v3_and_below[1]
     assert topic.results_by_partition[0].partition_error_code.value == (90 if version >= 2 else 47)
 
@@ -238,9 +238,9 @@ def test_t1_librdkafka_is_never_led_to_believe_that_it_has_aborted_what_it_may_h
     sender = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2}
 
     def begin() -> None:
-        coordinator.answer = ErrorCode.GROUP_AUTHORIZATION_FAILED
+        coordinator.response = ErrorCode.GROUP_AUTHORIZATION_FAILED
         made.ask("add_offsets_to_txn", 0, **sender, group_id="g")
-        coordinator.answer = ProducerAnswer(ErrorCode.INVALID_TXN_STATE)
+        coordinator.response = ProducerResult(ErrorCode.INVALID_TXN_STATE)
 
     def end(*, committed: bool) -> ErrorCode:
         return ErrorCode(made.ask("end_txn", 1, **sender, committed=committed).error_code.value)
@@ -259,7 +259,7 @@ def test_offsets_of_a_group_are_added(version: int) -> None:
     assert made.ask("add_offsets_to_txn", version, **request).error_code.value == 0
     assert (coordinator.asked, groups.found) == (["payments", 5, 2, "g", ClientConnection(0, 0)], ["g"])
     made.cluster.create_topic("__consumer_offsets", assignments=[[1]])
-    coordinator.answer = FENCED
+    coordinator.response = FENCED
     assert made.ask("add_offsets_to_txn", version, **request).error_code.value == (90 if version >= 2 else 47)
     assert groups.found == ["g"]
 

@@ -74,16 +74,16 @@ def test_every_version_of_produce_writes_in_transactions_by_its_own_rules(tmp_pa
             assert (outcome.error_code, outcome.base_offset) == (0, offset)
             assert coordinator.questions[-1].adds == (version >= 12)  # older clients add the partition
         assert {question.transactional_id for question in coordinator.questions} == {"id"}
-        for answer, errors in (
+        for response, errors in (
             (ErrorCode.INVALID_TXN_STATE, {10: 48, 11: 120, 12: 120}),
             (ErrorCode.CONCURRENT_TRANSACTIONS, {10: 19, 11: 19, 12: 51}),
             (ErrorCode.INVALID_PRODUCER_EPOCH, {10: 47, 11: 47, 12: 47}),
             (ErrorCode.NOT_ENOUGH_REPLICAS, {10: 19, 11: 19, 12: 19}),
         ):
-            coordinator.errors[TopicPartition("t", 0)] = answer
+            coordinator.errors[TopicPartition("t", 0)] = response
             for version in PRODUCE_VERSIONS:
                 outcome = await produce(broker, client, version, batch(100 + version))
-                assert outcome.error_code == errors[min(max(version, 10), 12)], (answer, version)
+                assert outcome.error_code == errors[min(max(version, 10), 12)], (response, version)
         without = await produce(broker, client, PRODUCE_VERSIONS[-1], batch(1), transactional_id=None)
         assert without.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 

@@ -208,8 +208,8 @@ except LogDirectoryError as error:
 """
     import os
 
-    answer = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    assert f"in use by process {os.getpid()}" in answer.stdout
+    response = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    assert f"in use by process {os.getpid()}" in response.stdout
     stop(manager)
     stop(LogManager.open(tmp_path, node_id=BrokerId(1), clock=FakeClock()))
 

@@ -11,7 +11,7 @@ from klamm.broker.replication.rules.follower import (
     AskAgain,
     BackOff,
     Discard,
-    LeaderAnswer,
+    LeaderResponse,
     StartOverAt,
     TruncateTo,
     decide,
@@ -39,15 +39,15 @@ def log(epochs: list[tuple[int, int]], end: int, start: int = 0) -> Log:
     return Log(epochs, Offset(end), Offset(start))
 
 
-def answer(
+def response(
     fetch_offset: int,
     *,
     epoch: int = EPOCH,
     error: ErrorCode = ErrorCode.NONE,
     diverging: tuple[int, int] | None = None,
     log_start: int = 0,
-) -> LeaderAnswer:
-    return LeaderAnswer(
+) -> LeaderResponse:
+    return LeaderResponse(
         LeaderEpoch(epoch),
         Offset(fetch_offset),
         error,
@@ -59,33 +59,33 @@ def answer(
 
 
 def test_records_that_continue_the_log_are_appended() -> None:
-    assert decide(EPOCH, log([(1, 0)], 40), answer(40)) == AppendRecords()
+    assert decide(EPOCH, log([(1, 0)], 40), response(40)) == AppendRecords()
 
 
 def test_rule_11_an_answer_of_another_epoch_is_dropped() -> None:
     for error in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.FENCED_LEADER_EPOCH):
-        assert decide(EPOCH, log([(1, 0)], 40), answer(40, epoch=8, error=error)) == Discard()
+        assert decide(EPOCH, log([(1, 0)], 40), response(40, epoch=8, error=error)) == Discard()
 
 
 def test_an_answer_to_an_older_position_is_asked_again() -> None:
-    assert decide(EPOCH, log([(1, 0)], 40), answer(30)) == AskAgain()
-    assert decide(EPOCH, log([(1, 0)], 40), answer(30, error=ErrorCode.OFFSET_OUT_OF_RANGE)) == AskAgain()
+    assert decide(EPOCH, log([(1, 0)], 40), response(30)) == AskAgain()
+    assert decide(EPOCH, log([(1, 0)], 40), response(30, error=ErrorCode.OFFSET_OUT_OF_RANGE)) == AskAgain()
 
 
 def test_rule_12_truncates_to_the_nearer_end_of_a_shared_epoch() -> None:
-    assert decide(EPOCH, log([(1, 0), (3, 20)], 40), answer(40, diverging=(3, 30))) == TruncateTo(Offset(30))
+    assert decide(EPOCH, log([(1, 0), (3, 20)], 40), response(40, diverging=(3, 30))) == TruncateTo(Offset(30))
     # The follower's epoch 3 ended earlier: its records from epoch 4 are not the leader's.
-    assert decide(EPOCH, log([(1, 0), (3, 20), (4, 25)], 40), answer(40, diverging=(3, 30))) == TruncateTo(Offset(25))
+    assert decide(EPOCH, log([(1, 0), (3, 20), (4, 25)], 40), response(40, diverging=(3, 30))) == TruncateTo(Offset(25))
 
 
 def test_rule_12_without_the_epoch_told_it_truncates_to_its_largest_smaller_one_and_asks_again() -> None:
     # KIP-279: the leader has epoch 3, the follower 2 and 4. They agree at most on the follower's epoch 2.
-    assert decide(EPOCH, log([(2, 0), (4, 25)], 40), answer(40, diverging=(3, 38))) == TruncateTo(Offset(25))
+    assert decide(EPOCH, log([(2, 0), (4, 25)], 40), response(40, diverging=(3, 38))) == TruncateTo(Offset(25))
 
 
 def test_rule_14_truncation_at_the_log_end_is_carried_out_for_the_epochs_sake() -> None:
     # KAFKA-10706: a leader of epoch 4 that was deposed before its first append.
-    assert decide(EPOCH, log([(2, 0), (4, 40)], 40), answer(40, diverging=(2, 40))) == TruncateTo(Offset(40))
+    assert decide(EPOCH, log([(2, 0), (4, 40)], 40), response(40, diverging=(2, 40))) == TruncateTo(Offset(40))
 
 
 def test_rule_12_two_round_trips_agree() -> None:
@@ -99,7 +99,7 @@ def test_rule_12_two_round_trips_agree() -> None:
         assert epoch is not None
         if not (epoch < last or end < follower.log_end_offset):
             break
-        action = decide(EPOCH, follower, answer(follower.log_end_offset, diverging=(epoch, end)))
+        action = decide(EPOCH, follower, response(follower.log_end_offset, diverging=(epoch, end)))
         assert isinstance(action, TruncateTo)
         follower.log_end_offset = min(follower.log_end_offset, action.offset)
         follower.epochs = [entry for entry in follower.epochs if entry[1] < action.offset]
@@ -110,15 +110,15 @@ def test_rule_12_two_round_trips_agree() -> None:
 
 def test_starts_over_where_the_leaders_log_begins_past_ours() -> None:
     out_of_range = ErrorCode.OFFSET_OUT_OF_RANGE
-    assert decide(EPOCH, log([(1, 0)], 40), answer(40, error=out_of_range, log_start=60)) == StartOverAt(Offset(60))
+    assert decide(EPOCH, log([(1, 0)], 40), response(40, error=out_of_range, log_start=60)) == StartOverAt(Offset(60))
     # The follower loses nothing: an empty log takes the leader's start.
-    assert decide(EPOCH, log([], 40, 40), answer(40, error=out_of_range, log_start=10)) == StartOverAt(Offset(10))
-    assert decide(EPOCH, log([(1, 0)], 40), answer(40, error=out_of_range)) == BackOff(out_of_range, False)
+    assert decide(EPOCH, log([], 40, 40), response(40, error=out_of_range, log_start=10)) == StartOverAt(Offset(10))
+    assert decide(EPOCH, log([(1, 0)], 40), response(40, error=out_of_range)) == BackOff(out_of_range, False)
 
 
 def test_nothing_in_common_starts_over() -> None:
     # The follower's log begins at 30 in epoch 5; the leader's epoch 2 ended at 20.
-    assert decide(EPOCH, log([(5, 30)], 40, 30), answer(40, diverging=(2, 20))) == StartOverAt(Offset(20))
+    assert decide(EPOCH, log([(5, 30)], 40, 30), response(40, diverging=(2, 20))) == StartOverAt(Offset(20))
 
 
 @pytest.mark.parametrize(
@@ -132,4 +132,4 @@ def test_nothing_in_common_starts_over() -> None:
     ],
 )
 def test_errors_back_off(error: ErrorCode, for_metadata: bool) -> None:
-    assert decide(EPOCH, log([(1, 0)], 40), answer(40, error=error)) == BackOff(error, for_metadata)
+    assert decide(EPOCH, log([(1, 0)], 40), response(40, error=error)) == BackOff(error, for_metadata)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.replication.rules.isr import IsrAnswer, IsrProposal, IsrState, Verdict
+from klamm.broker.replication.rules.isr import IsrProposal, IsrResult, IsrState, Verdict
 from klamm.cluster.invariant import InvariantError
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
@@ -51,7 +51,7 @@ def test_rule_9_a_second_change_is_a_bug() -> None:
 def test_refusals(error: ErrorCode, verdict: Verdict) -> None:
     asked = proposal(1, 2, 3)
     pending = SETTLED.propose(asked)
-    after, found = pending.answered(asked, IsrAnswer(error))
+    after, found = pending.answered(asked, IsrResult(error))
     assert found is verdict
     assert after == (SETTLED if verdict is Verdict.REVERTED else pending)
 

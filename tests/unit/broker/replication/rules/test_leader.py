@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from klamm.broker.replication.rules.isr import IsrAnswer, Verdict
+from klamm.broker.replication.rules.isr import IsrResult, Verdict
 from klamm.broker.replication.rules.leader import HighWatermarkAdvanced, IsrChanged, LeaderState, SendAlterPartition
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
@@ -49,12 +49,12 @@ class Leader:
         self.now += after_ms
         return list(self.state.ticked(self.now))
 
-    def answer(self, error: ErrorCode, isr: tuple[int, ...] = (), partition_epoch: int = 8) -> list[object]:
+    def response(self, error: ErrorCode, isr: tuple[int, ...] = (), partition_epoch: int = 8) -> list[object]:
         proposal = self.state.isr.pending
         assert proposal is not None
         members = frozenset(BrokerId(number) for number in isr)
-        answer = IsrAnswer(error, EPOCH, PartitionEpoch(partition_epoch), members) if not error else IsrAnswer(error)
-        effects, self.verdict = self.state.alter_partition_answered(proposal, answer, self.now)
+        response = IsrResult(error, EPOCH, PartitionEpoch(partition_epoch), members) if not error else IsrResult(error)
+        effects, self.verdict = self.state.alter_partition_answered(proposal, response, self.now)
         return list(effects)
 
     def metadata(self, isr: tuple[int, ...], partition_epoch: int) -> list[object]:
@@ -116,7 +116,7 @@ def test_rule_9_a_pending_shrink_does_not_count_until_it_is_committed() -> None:
     assert proposed(leader.tick(LAG_MS + 1)) == [{1, 2}]
     assert leader.state.high_watermark == 100
     # KAFKA-13091: the answer itself moves the high watermark, without another fetch.
-    effects = leader.answer(ErrorCode.NONE, (1, 2))
+    effects = leader.response(ErrorCode.NONE, (1, 2))
     assert effects == [IsrChanged(frozenset({BrokerId(1), BrokerId(2)}), False), HighWatermarkAdvanced(Offset(110))]
 
 
@@ -136,7 +136,7 @@ def test_rule_6_high_watermark_stands_still_under_min_isr() -> None:
     leader.fetched(2, 110)
     leader.appended(120)
     assert leader.fetched(2, 120) == []
-    assert leader.answer(ErrorCode.NONE, (1, 2))[-1] == HighWatermarkAdvanced(Offset(120))
+    assert leader.response(ErrorCode.NONE, (1, 2))[-1] == HighWatermarkAdvanced(Offset(120))
 
 
 def test_an_isr_of_one_commits_at_once_where_min_isr_is_one() -> None:
@@ -272,7 +272,7 @@ def test_a_follower_that_owes_an_answer_is_in_sync_as_long_as_the_lag_allows_and
     leader.state.confirmed(BrokerId(2))
     assert leader.tick(LAG_MS // 2) == []
     assert proposed(leader.tick(1)) == [{1, 2}]
-    leader.answer(ErrorCode.NONE, (1, 2))
+    leader.response(ErrorCode.NONE, (1, 2))
     assert leader.tick() == [], "that it stands at the log end is no reason to let it in again"
     leader.state.confirmed(BrokerId(3))
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
@@ -358,13 +358,13 @@ def test_rule_9_one_change_is_in_flight() -> None:
     leader = Leader(isr=(1,))
     assert proposed(leader.fetched(2, 100)) == [{1, 2}]
     assert proposed(leader.fetched(3, 100)) == []
-    assert proposed(leader.answer(ErrorCode.NONE, (1, 2))) == [{1, 2, 3}]
+    assert proposed(leader.response(ErrorCode.NONE, (1, 2))) == [{1, 2, 3}]
 
 
 def test_rule_9_a_time_out_is_unknown_and_never_taken_back() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
-    assert leader.answer(ErrorCode.REQUEST_TIMED_OUT) == []
+    assert leader.response(ErrorCode.REQUEST_TIMED_OUT) == []
     assert leader.verdict is Verdict.RETRY
     assert leader.state.isr.maximal == {1, 2, 3}
 
@@ -372,7 +372,7 @@ def test_rule_9_a_time_out_is_unknown_and_never_taken_back() -> None:
 def test_an_ineligible_replica_is_taken_back_and_tried_later() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
-    assert leader.answer(ErrorCode.INELIGIBLE_REPLICA) == []
+    assert leader.response(ErrorCode.INELIGIBLE_REPLICA) == []
     assert leader.verdict is Verdict.REVERTED
     assert leader.state.isr.maximal == {1, 2}
     assert proposed(leader.fetched(3, 100)) == []
@@ -383,7 +383,7 @@ def test_refused_for_an_old_view_it_waits_for_metadata() -> None:
     for error in (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.UNKNOWN_TOPIC_ID):
         leader = Leader(isr=(1, 2))
         leader.fetched(3, 100)
-        assert leader.answer(error) == []
+        assert leader.response(error) == []
         assert leader.verdict is Verdict.WAITS_FOR_METADATA
         assert leader.state.isr.maximal == {1, 2, 3}
         leader.metadata((1, 2), 9)
@@ -397,8 +397,8 @@ def test_rule_11_an_answer_to_another_proposal_is_void() -> None:
     old = leader.state.isr.pending
     assert old is not None
     leader.metadata((1,), 9)
-    answer = IsrAnswer(ErrorCode.NONE, EPOCH, PartitionEpoch(8), frozenset({BrokerId(1), BrokerId(2), BrokerId(3)}))
-    effects, verdict = leader.state.alter_partition_answered(old, answer, leader.now)
+    response = IsrResult(ErrorCode.NONE, EPOCH, PartitionEpoch(8), frozenset({BrokerId(1), BrokerId(2), BrokerId(3)}))
+    effects, verdict = leader.state.alter_partition_answered(old, response, leader.now)
     assert (effects, verdict) == ((), Verdict.IGNORED)
     assert leader.committed == {1}
 
@@ -408,14 +408,14 @@ def test_rule_11_an_answer_of_another_leader_epoch_commits_nothing() -> None:
     leader.fetched(3, 100)
     proposal = leader.state.isr.pending
     assert proposal is not None
-    answer = IsrAnswer(ErrorCode.NONE, LeaderEpoch(6), PartitionEpoch(9), frozenset({BrokerId(2)}))
-    assert leader.state.alter_partition_answered(proposal, answer, leader.now) == ((), Verdict.WAITS_FOR_METADATA)
+    response = IsrResult(ErrorCode.NONE, LeaderEpoch(6), PartitionEpoch(9), frozenset({BrokerId(2)}))
+    assert leader.state.alter_partition_answered(proposal, response, leader.now) == ((), Verdict.WAITS_FOR_METADATA)
 
 
 def test_old_metadata_changes_nothing() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
-    leader.answer(ErrorCode.NONE, (1, 2, 3), partition_epoch=8)
+    leader.response(ErrorCode.NONE, (1, 2, 3), partition_epoch=8)
     assert leader.metadata((1, 2), 7) == []
     assert leader.committed == {1, 2, 3}
 

@@ -11,7 +11,7 @@ from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.replication_pb2 import ReplicaFetchResponse
-from unit.broker.replication.test_compacted_follower import answer, follower_of, image
+from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
 def test_rule_11_a_round_is_sent_back_to_the_leader_of_that_epoch_alone() -> None:
@@ -24,7 +24,7 @@ def test_rule_11_a_round_is_sent_back_to_the_leader_of_that_epoch_alone() -> Non
         return position.confirmed_round
 
     def told(number: int, leader_epoch: int) -> None:
-        data = answer(partition)
+        data = response(partition)
         data.leader_epoch, data.confirm_round = leader_epoch, number
         data.topic_id, data.partition = partition.key
         session.receive(ReplicaFetchResponse(partitions=[data]))
@@ -55,7 +55,7 @@ def test_a_leader_that_has_newer_metadata_is_no_reason_for_a_warning(
     partition = follower_of(CleanedDisk(), 1)
     session = FollowerSession(BrokerId(1), BrokerId(2), Random(1))
     session.partitions[partition.key] = partition
-    data = answer(partition)
+    data = response(partition)
     data.error_code = error
     data.topic_id, data.partition = partition.key
     with caplog.at_level(logging.INFO):

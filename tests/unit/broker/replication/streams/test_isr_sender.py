@@ -53,7 +53,7 @@ class Replica:
         self.leader = Leader()
 
 
-def answer(metadata_end_offset: int) -> CommandResponse:
+def response(metadata_end_offset: int) -> CommandResponse:
     outcome = AlterPartitionOutcome(topic_id=KEY[0], partition=0, leader=1, leader_epoch=3, isr=[1], partition_epoch=8)
     return CommandResponse(
         metadata_end_offset=metadata_end_offset, alter_partition=AlterPartitionResult(partitions=[outcome])
@@ -71,7 +71,7 @@ def ask(replica: Any, image_end_offset: int) -> tuple[IsrChanges, list[object]]:
 def test_an_answer_no_newer_than_the_metadata_is_taken_up_at_once() -> None:
     replica = Replica()
     changes, asked = ask(replica, image_end_offset=100)
-    assert changes.answered(asked, answer(metadata_end_offset=100)) == []
+    assert changes.answered(asked, response(metadata_end_offset=100)) == []
     assert replica.leader.state.isr.committed == {1}
     assert replica.leader.state.high_watermark == 10
 
@@ -83,7 +83,7 @@ def test_rule_6_an_answer_ahead_of_the_metadata_waits_for_it_as_min_insync_repli
     replica = Replica()
     state = replica.leader.state
     changes, asked = ask(replica, image_end_offset=99)
-    assert changes.answered(asked, answer(metadata_end_offset=101)) == []
+    assert changes.answered(asked, response(metadata_end_offset=101)) == []
     assert state.isr.committed == {1, 2, 3}
     assert state.isr.maximal == {1, 2, 3}
     assert state.high_watermark == 0

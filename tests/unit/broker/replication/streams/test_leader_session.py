@@ -16,10 +16,10 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
 from klamm.broker.replication.streams.leader_session import (
     AHEAD_POSITIONS_MAX,
-    ANSWER_MS_MAX,
     HIGH_WATERMARK_DELAY_MS,
     PROMPT_DELAY_MS,
     RESPONSE_BYTES_MAX,
+    RESPONSE_MS_MAX,
     RESPONSE_PARTITIONS_MAX,
     SMALL_BYTES,
     LeaderSession,
@@ -140,7 +140,7 @@ class Room:
     def arm(self, *positions: ReplicaPosition, credit: int = CREDIT_BYTES) -> None:
         self.session.receive(ReplicaFetchRequest(broker_id=2, broker_epoch=2, positions=positions, credit_bytes=credit))
 
-    def answers(self) -> list[ReplicaPartitionData]:
+    def responses(self) -> list[ReplicaPartitionData]:
         response = self.session.next_response()
         return [] if response is None else list(response.partitions)
 
@@ -162,14 +162,14 @@ def at(
 def test_an_armed_partition_is_answered_once_and_at_once() -> None:
     room = Room()
     room.arm(at(0))
-    assert (room.answers(), room.woken) == ([], 0)
+    assert (room.responses(), room.woken) == ([], 0)
     room.append()
     room.append()
     assert room.woken == 1
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.fetch_offset, data.leader_epoch, len(data.records) > 100) == (0, 5, True)
     room.append()
-    assert room.answers() == []
+    assert room.responses() == []
     assert room.session.armed_count == 0
 
 
@@ -177,14 +177,14 @@ def test_rule_11_an_older_epoch_is_refused_and_a_newer_one_waits_for_metadata() 
     room = Room()
     room.append()
     room.arm(at(0, epoch=4))
-    assert [data.error_code for data in room.answers()] == [ErrorCode.FENCED_LEADER_EPOCH]
+    assert [data.error_code for data in room.responses()] == [ErrorCode.FENCED_LEADER_EPOCH]
     room.arm(at(0, epoch=6))
-    assert room.answers() == []
+    assert room.responses() == []
     room.session.metadata_changed()
-    assert room.answers() == []
+    assert room.responses() == []
     room.lead(room.partitions[TOPIC_ID.bytes, 0], 6)
     room.session.metadata_changed()
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.error_code, data.leader_epoch, bool(data.records)) == (0, 6, True)
 
 
@@ -208,12 +208,12 @@ def test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound() 
 def test_a_partition_not_known_yet_waits_for_metadata() -> None:
     room = Room()
     room.arm(at(0, 7))
-    assert room.answers() == []
+    assert room.responses() == []
     partition = room.make(7)
     room.partitions[partition.key] = partition
     room.append(7)
     room.session.metadata_changed()
-    assert [bool(data.records) for data in room.answers()] == [True]
+    assert [bool(data.records) for data in room.responses()] == [True]
 
 
 def test_rule_12_a_diverging_position_is_told_so_and_does_not_count() -> None:
@@ -222,10 +222,10 @@ def test_rule_12_a_diverging_position_is_told_so_and_does_not_count() -> None:
     room.append()
     room.append()
     room.arm(at(9, last_epoch=3))
-    [data] = room.answers()
+    [data] = room.responses()
     assert data.HasField("diverging_epoch") and not data.records
     room.arm(at(9, last_epoch=5))
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) == (5, 2)
     assert partition.leader is not None
     assert partition.leader.state.followers[BrokerId(2)].log_end_offset == -1
@@ -238,7 +238,7 @@ def test_out_of_range() -> None:
         room.append()
     partition.log.advance_log_start_to(Offset(3))
     room.arm(at(1, last_epoch=5))
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.error_code, data.log_start_offset) == (ErrorCode.OFFSET_OUT_OF_RANGE, 3)
 
 
@@ -249,12 +249,12 @@ def test_a_high_watermark_waits_for_records_to_ride_on() -> None:
     assert partition.leader is not None
     partition.leader.follower_fetched(BrokerId(3), BrokerEpoch(3), Offset(1), 1_000)
     room.arm(at(1, last_epoch=5))  # this moves the high watermark
-    assert (partition.high_watermark, room.later, room.answers()) == (1, [HIGH_WATERMARK_DELAY_MS], [])
+    assert (partition.high_watermark, room.later, room.responses()) == (1, [HIGH_WATERMARK_DELAY_MS], [])
     room.session.release_lazy()
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.high_watermark, data.records) == (1, b"")
     room.arm(at(1, last_epoch=5, high_watermark=1))
-    assert (len(room.later), room.answers()) == (1, [])
+    assert (len(room.later), room.responses()) == (1, [])
 
 
 def test_a_log_start_is_sent_sooner_because_deletions_wait_for_it() -> None:
@@ -265,9 +265,9 @@ def test_a_log_start_is_sent_sooner_because_deletions_wait_for_it() -> None:
     partition.leader.follower_fetched(BrokerId(3), BrokerEpoch(3), Offset(1), 1_000)
     room.arm(at(1, last_epoch=5))
     partition.leader.advance_log_start_to(Offset(1))
-    assert (room.later, room.answers()) == ([HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS], [])
+    assert (room.later, room.responses()) == ([HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS], [])
     room.session.release_lazy()
-    assert [(data.high_watermark, data.log_start_offset) for data in room.answers()] == [(1, 1)]
+    assert [(data.high_watermark, data.log_start_offset) for data in room.responses()] == [(1, 1)]
 
 
 def test_credit_bounds_what_is_under_way() -> None:
@@ -276,13 +276,13 @@ def test_credit_bounds_what_is_under_way() -> None:
         room.append(number, size=100_000)
     room.arm(*(at(0, number) for number in range(40)), credit=1_500_000)
     sent = 0
-    while data := room.answers():
+    while data := room.responses():
         size = sum(len(each.records) for each in data)
         assert size <= RESPONSE_BYTES_MAX + 100_200
         sent += size
     assert 1_500_000 <= sent <= 1_500_000 + 100_200
     room.arm(credit=300_000)
-    assert len(room.answers()) >= 2
+    assert len(room.responses()) >= 2
 
 
 def test_a_message_is_about_so_many_partitions_and_no_more() -> None:
@@ -293,7 +293,7 @@ def test_a_message_is_about_so_many_partitions_and_no_more() -> None:
         room.append(number)
     room.arm(*(at(0, number) for number in range(count)))
     sizes, seen = [], set()
-    while data := room.answers():
+    while data := room.responses():
         sizes.append(len(data))
         seen |= {each.partition for each in data}
     assert sizes == [RESPONSE_PARTITIONS_MAX, RESPONSE_PARTITIONS_MAX, 1]
@@ -304,27 +304,27 @@ def test_what_is_appended_before_the_answer_to_a_small_message_goes_out_together
     room = Room(partitions=3)
     room.arm(*(at(0, number) for number in range(3)))
     room.append(0)
-    assert [data.partition for data in room.answers()] == [0]
+    assert [data.partition for data in room.responses()] == [0]
     for number in (1, 2):
         room.append(number)
-        assert room.answers() == []
+        assert room.responses() == []
     room.arm(at(1, 0, last_epoch=5))
-    assert {data.partition for data in room.answers()} == {1, 2}
+    assert {data.partition for data in room.responses()} == {1, 2}
 
 
 def test_a_follower_that_does_not_answer_for_one_partition_soon_gets_the_others() -> None:
     room = Room(partitions=2)
     room.arm(at(0, 0), at(0, 1))
     room.append(0)
-    room.answers()
+    room.responses()
     room.append(1)
-    assert room.answers() == []
-    assert room.later == [ANSWER_MS_MAX]
-    room.host.clock.now_ms += ANSWER_MS_MAX
+    assert room.responses() == []
+    assert room.later == [RESPONSE_MS_MAX]
+    room.host.clock.now_ms += RESPONSE_MS_MAX
     woken = room.woken
     room.session.time_passed()
     assert room.woken == woken + 1
-    assert [data.partition for data in room.answers()] == [1]
+    assert [data.partition for data in room.responses()] == [1]
 
 
 def test_large_messages_do_not_wait_for_answers() -> None:
@@ -332,7 +332,7 @@ def test_large_messages_do_not_wait_for_answers() -> None:
     room.arm(at(0, 0), at(0, 1))
     for number in (0, 1):
         room.append(number, size=SMALL_BYTES)
-        assert [data.partition for data in room.answers()] == [number]
+        assert [data.partition for data in room.responses()] == [number]
 
 
 def test_a_high_watermark_is_not_sent_early_because_somebody_else_is_woken() -> None:
@@ -344,10 +344,10 @@ def test_a_high_watermark_is_not_sent_early_because_somebody_else_is_woken() -> 
     room.arm(at(1, last_epoch=5))
     room.host.clock.now_ms += HIGH_WATERMARK_DELAY_MS - 1
     room.session.time_passed()
-    assert (room.answers(), room.later) == ([], [HIGH_WATERMARK_DELAY_MS, 1])
+    assert (room.responses(), room.later) == ([], [HIGH_WATERMARK_DELAY_MS, 1])
     room.host.clock.now_ms += 1
     room.session.time_passed()
-    assert [data.high_watermark for data in room.answers()] == [1]
+    assert [data.high_watermark for data in room.responses()] == [1]
 
 
 def test_a_slow_partition_does_not_hold_up_its_neighbour() -> None:
@@ -356,7 +356,7 @@ def test_a_slow_partition_does_not_hold_up_its_neighbour() -> None:
     room.disk.fail_next("pread", 5, path_end="t-0/00000000000000000000.log")
     room.append(0)
     room.arm(at(0, 0), at(0, 1))
-    found = {data.partition: data for data in room.answers()}
+    found = {data.partition: data for data in room.responses()}
     assert found[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
     assert found[1].records
     assert room.host.asked == ["failed"]
@@ -367,10 +367,10 @@ def test_lost_leadership_is_told_to_who_is_armed() -> None:
     room.arm(at(0))
     partition = room.partitions[TOPIC_ID.bytes, 0]
     partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    assert [data.error_code for data in room.answers()] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+    assert [data.error_code for data in room.responses()] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
     room.arm(at(0))
     del room.partitions[partition.key]
-    assert [data.error_code for data in room.answers()] == [ErrorCode.UNKNOWN_TOPIC_ID]
+    assert [data.error_code for data in room.responses()] == [ErrorCode.UNKNOWN_TOPIC_ID]
 
 
 def test_a_closed_stream_is_forgotten() -> None:
@@ -408,18 +408,18 @@ def test_a_round_goes_out_at_once_and_only_a_position_that_was_sent_after_it_end
     room.arm(at(0))
     partition.leader.confirm(told.append)
     assert room.woken == 1
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.confirm_round, data.error_code, data.records) == (1, 0, b"")
     room.arm(at(0))  # sent before the answer arrived: it may have been in flight for long
-    assert (room.answers(), told) == ([], []), "it was told already"
+    assert (room.responses(), told) == ([], []), "it was told already"
     partition.leader.ticked(1_500)
-    assert [data.confirm_round for data in room.answers()] == [1], "it may have passed over it"
+    assert [data.confirm_round for data in room.responses()] == [1], "it may have passed over it"
     room.arm(at(0, confirmed=1))
-    assert (room.answers(), told) == ([], []), "broker 3 is in sync, too"
+    assert (room.responses(), told) == ([], []), "broker 3 is in sync, too"
     partition.leader.confirmed(BrokerId(3), 1)
     assert told == [True]
     room.append()
-    [data] = room.answers()
+    [data] = room.responses()
     assert data.confirm_round == 0
 
 
@@ -430,14 +430,14 @@ def test_rounds_that_come_while_one_is_on_its_way_end_with_the_next_answer() -> 
     told: list[str] = []
     room.arm(at(0))
     partition.leader.confirm(lambda _: told.append("first"))
-    assert [data.confirm_round for data in room.answers()] == [1]
+    assert [data.confirm_round for data in room.responses()] == [1]
     partition.leader.confirm(lambda _: told.append("second"))
     partition.leader.confirm(lambda _: told.append("third"))
-    assert room.answers() == []
+    assert room.responses() == []
     partition.leader.confirmed(BrokerId(3), 3)
     room.arm(at(0, confirmed=1))
     assert told == ["first"]
-    assert [data.confirm_round for data in room.answers()] == [3]
+    assert [data.confirm_round for data in room.responses()] == [3]
     room.arm(at(0, confirmed=3))
     assert told == ["first", "second", "third"]
 

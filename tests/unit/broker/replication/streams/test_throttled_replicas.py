@@ -15,7 +15,7 @@ from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse, ReplicaPosition
 from unit.broker.replication.streams.test_leader_session import TOPIC_ID, Room, at
-from unit.broker.replication.test_compacted_follower import answer, follower_of, image
+from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 EPOCH = 6
 
@@ -70,12 +70,12 @@ def test_a_throttled_position_rests_until_the_rate_allows_it_and_others_go_on() 
     room.append(0)
     room.append(1)
     room.arm(at(0, 0, epoch=EPOCH), at(0, 1, epoch=EPOCH))
-    assert [data.partition for data in room.answers()] == [1]
+    assert [data.partition for data in room.responses()] == [1]
     assert room.later[0] == REST_MS_MAX
     room.pass_time(REST_MS_MAX)
-    assert room.answers() == []
+    assert room.responses() == []
     room.pass_time(100_000)
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.partition, bool(data.records)) == (0, True)
 
 
@@ -84,12 +84,12 @@ def test_what_was_sent_counts_and_the_next_message_waits_for_it() -> None:
     for _ in range(3):
         room.append(size=5_000)
     room.arm(at(0, epoch=EPOCH))
-    [data] = room.answers()
+    [data] = room.responses()
     assert 5_000 < len(data.records) < 6_000, "no more than the rate, but at least one batch"
     room.arm(at(1, epoch=EPOCH, last_epoch=EPOCH))
-    assert room.answers() == []
+    assert room.responses() == []
     room.pass_time(6_000)
-    assert len(room.answers()) == 1
+    assert len(room.responses()) == 1
 
 
 def test_a_replica_that_is_in_sync_is_never_slowed() -> None:
@@ -98,7 +98,7 @@ def test_a_replica_that_is_in_sync_is_never_slowed() -> None:
     room.exceed()
     room.append()
     room.arm(at(0, epoch=EPOCH + 1))
-    assert [bool(data.records) for data in room.answers()] == [True]
+    assert [bool(data.records) for data in room.responses()] == [True]
 
 
 def test_one_that_is_about_to_join_the_isr_is_not_slowed_because_the_high_watermark_waits_for_it() -> None:
@@ -107,7 +107,7 @@ def test_one_that_is_about_to_join_the_isr_is_not_slowed_because_the_high_waterm
     assert room.host.asked == ["alter"]
     room.exceed()
     room.append()
-    assert [bool(data.records) for data in room.answers()] == [True]
+    assert [bool(data.records) for data in room.responses()] == [True]
 
 
 def test_a_resting_position_is_sent_records_once_its_replica_is_proposed_for_the_isr() -> None:
@@ -116,11 +116,11 @@ def test_a_resting_position_is_sent_records_once_its_replica_is_proposed_for_the
     room.append()
     room.arm(at(0, epoch=EPOCH))
     leader = first(room).leader
-    assert leader is not None and room.answers() == []
+    assert leader is not None and room.responses() == []
     woken = room.woken
     leader.follower_fetched(BrokerId(2), BrokerEpoch(2), Offset(1), 1_000)
     assert (room.host.asked, room.woken) == (["alter"], woken + 1)
-    assert [bool(data.records) for data in room.answers()] == [True]
+    assert [bool(data.records) for data in room.responses()] == [True]
 
 
 def test_a_confirmation_round_and_a_new_log_start_do_not_wait() -> None:
@@ -130,15 +130,15 @@ def test_a_confirmation_round_and_a_new_log_start_do_not_wait() -> None:
         room.append()
     room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
     leader = first(room).leader
-    assert leader is not None and room.answers() == []
+    assert leader is not None and room.responses() == []
     leader.confirm(lambda _: None)
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.confirm_round, data.records) == (1, b"")
     room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
-    assert room.answers() == []
+    assert room.responses() == []
     first(room).log.advance_log_start_to(Offset(1))
     room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
-    [data] = room.answers()
+    [data] = room.responses()
     assert (data.log_start_offset, data.records) == (1, b"")
 
 
@@ -148,12 +148,12 @@ def test_a_closed_stream_forgets_resting_positions() -> None:
     room.append()
     room.arm(at(0, epoch=EPOCH))
     leader = first(room).leader
-    assert leader is not None and room.answers() == []
+    assert leader is not None and room.responses() == []
     assert len(leader.armed) == 1
     room.session.close()
     assert not leader.armed
     room.pass_time(REST_MS_MAX)
-    assert room.answers() == []
+    assert room.responses() == []
 
 
 @pytest.mark.parametrize("in_sync", [False, True])
@@ -165,9 +165,9 @@ def test_a_follower_may_ask_for_no_records_unless_it_is_in_sync(in_sync: bool) -
     position.CopyFrom(at(0, epoch=EPOCH + 1))
     position.throttled = True
     room.arm(position)
-    assert [bool(data.records) for data in room.answers()] == ([True] if in_sync else [])
+    assert [bool(data.records) for data in room.responses()] == ([True] if in_sync else [])
     room.arm(at(0, epoch=EPOCH + 1))
-    assert [bool(data.records) for data in room.answers()] == [True]
+    assert [bool(data.records) for data in room.responses()] == [True]
 
 
 def test_a_follower_that_copies_too_fast_asks_for_no_records_for_a_while() -> None:
@@ -184,7 +184,7 @@ def test_a_follower_that_copies_too_fast_asks_for_no_records_for_a_while() -> No
     def receive_next() -> tuple[list[object], list[tuple[object, int]]]:
         offset = partition.log.log_end_offset
         records = source.log.read(offset, max_bytes=1, end_offset=Offset(offset + 1), min_one_batch=True)
-        data = answer(partition, records=bytes(records))
+        data = response(partition, records=bytes(records))
         data.partition = partition.key[1]
         received = session.receive(ReplicaFetchResponse(partitions=[data]))
         return list(received.ask), list(received.ask_later)
@@ -209,12 +209,12 @@ def test_a_resting_position_that_also_waits_for_its_log_start_is_answered_once(f
         room.append()
     room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
     leader = first(room).leader
-    assert leader is not None and room.answers() == []
+    assert leader is not None and room.responses() == []
     to_the_end_of_rest = 1 if first_to_end == "rest" else REST_MS_MAX
     room.pass_time(REST_MS_MAX - to_the_end_of_rest)
     leader.advance_log_start_to(Offset(1))
-    assert room.answers() == []
+    assert room.responses() == []
     room.pass_time(min(to_the_end_of_rest, PROMPT_DELAY_MS))
-    assert [data.log_start_offset for data in room.answers()] == [1]
+    assert [data.log_start_offset for data in room.responses()] == [1]
     room.pass_time(REST_MS_MAX)
-    assert room.answers() == []
+    assert room.responses() == []

@@ -12,7 +12,7 @@ V12 = ProducerTransaction("id")
 
 
 @pytest.mark.parametrize(
-    ("answer", "v10", "v11", "v12"),
+    ("response", "v10", "v11", "v12"),
     [
         ("INVALID_TXN_STATE", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTION_ABORTABLE"),
         ("CONCURRENT_TRANSACTIONS", "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS", "CONCURRENT_TRANSACTIONS"),
@@ -25,7 +25,7 @@ V12 = ProducerTransaction("id")
     ],
 )
 def test_t26_errors_of_the_coordinator_become_those_that_a_producer_understands(
-    answer: str, v10: str, v11: str, v12: str
+    response: str, v10: str, v11: str, v12: str
 ) -> None:
-    told = [transaction.produce_error(ErrorCode[answer]).name for transaction in (V10, V11, V12)]
+    told = [transaction.produce_error(ErrorCode[response]).name for transaction in (V10, V11, V12)]
     assert told == [v10, v11, v12]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition_request import PartitionProduce
-from klamm.broker.replication.transactions.joins import ANSWER_TIMEOUT_SECONDS
+from klamm.broker.replication.transactions.joins import RESPONSE_TIMEOUT_SECONDS
 from klamm.broker.replication.transactions.membership import AddedPartition, MembershipQuestion, ProducerTransaction
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
@@ -217,7 +217,7 @@ def test_a_coordinator_that_does_not_answer_makes_the_producer_send_again() -> N
         began = cluster.loop.time()
         sent = [asyncio.ensure_future(cluster.send(1, sequence)) for sequence in range(3)]
         assert [(await future).error for future in sent] == [ErrorCode.NOT_ENOUGH_REPLICAS] * 3
-        assert cluster.loop.time() - began < 2 * ANSWER_TIMEOUT_SECONDS  # the later ones are not asked about
+        assert cluster.loop.time() - began < 2 * RESPONSE_TIMEOUT_SECONDS  # the later ones are not asked about
         assert len(cluster.coordinator.questions) == 1
         cluster.coordinator.let_go(7)
         await asyncio.sleep(1)

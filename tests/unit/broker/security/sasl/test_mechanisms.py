@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from kafka.net.sasl.scram import ScramClient
 from klamm.broker.security.sasl.credentials import Credentials
-from klamm.broker.security.sasl.exchange import Answer, Login, LoginError
+from klamm.broker.security.sasl.exchange import Login, LoginError, Response
 from klamm.broker.security.sasl.plain import PasswordChecker, PlainExchange
 from klamm.broker.security.sasl.scram import ScramExchange
 from klamm.client.admin.security import AsyncSecurityAdmin
@@ -63,16 +63,16 @@ def test_the_right_password_logs_in_and_no_other(mechanism: ScramMechanism) -> N
     fails(lambda: log_in(credentials, mechanism, "eve", PASSWORD), "no such user")
 
 
-def first(credentials: Credentials, message: str) -> tuple[ScramExchange, Answer]:
+def first(credentials: Credentials, message: str) -> tuple[ScramExchange, Response]:
     exchange = ScramExchange(credentials, SHA_256, lambda: "server")
     return exchange, exchange.take(message.encode())
 
 
 def test_a_user_that_does_not_exist_looks_like_one_that_does() -> None:
     def salt(credentials: Credentials, user: str) -> str:
-        answer = first(credentials, f"n,,n={user},r=abc")[1]
-        assert answer.login is None
-        return answer.token.decode()
+        response = first(credentials, f"n,,n={user},r=abc")[1]
+        assert response.login is None
+        return response.token.decode()
 
     once, again = users("ann"), users("bob")
     assert salt(once, "eve") == salt(again, "eve") != salt(once, "eva")
@@ -132,11 +132,11 @@ def test_only_a_comparison_in_constant_time_decides(monkeypatch: pytest.MonkeyPa
 
 def test_old_versions_of_librdkafka_repeat_their_nonce_and_are_let_in() -> None:
     """They send r=<client><client><server>, and sign that."""
-    exchange, answer = first(users("ann"), "n,,n=ann,r=abc")
+    exchange, response = first(users("ann"), "n,,n=ann,r=abc")
     salted = hashlib.pbkdf2_hmac("sha256", PASSWORD.encode(), b"salt", 4096)
     client_key = hmac.digest(salted, b"Client Key", "sha256")
     last = "c=biws,r=abcabcserver"
-    about = f"n=ann,r=abc,{answer.token.decode()},{last}".encode()
+    about = f"n=ann,r=abc,{response.token.decode()},{last}".encode()
     signature = hmac.digest(hashlib.sha256(client_key).digest(), about, "sha256")
     proof = base64.b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True))).decode()
     assert exchange.take(f"{last},p={proof}".encode()).login == Login("ann")

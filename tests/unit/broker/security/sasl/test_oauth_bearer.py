@@ -30,11 +30,11 @@ async def log_in(token: str, keys: KeySet | None = None, rules: ClaimRules = RUL
     """:raises LoginError: the token is refused, after the client has confirmed that it understands"""
     exchange = OAuthBearerExchange(keys or keys_of(PROVIDER), rules)
     name = f"a={user}" if user else ""
-    answer = await exchange.take(f"n,{name},\x01auth=Bearer {token}\x01trace=7\x01\x01".encode())
-    if answer.login is None:
-        assert json.loads(answer.token) == {"status": "invalid_token"}
+    response = await exchange.take(f"n,{name},\x01auth=Bearer {token}\x01trace=7\x01\x01".encode())
+    if response.login is None:
+        assert json.loads(response.token) == {"status": "invalid_token"}
         await exchange.take(b"\x01")
-    return answer.login
+    return response.login
 
 
 def refused(reason: str, token: str, **options: Any) -> None:
@@ -178,9 +178,9 @@ def test_a_stranger_who_disconnects_does_not_keep_new_keys_from_others() -> None
     run(test)
 
 
-@pytest.mark.parametrize("answer", [b"", b"[]", b'{"keys": 5}', b'{"keys": [5, {}]}', b"[" * 100_000])
-def test_a_strange_answer_of_the_server_accepts_nobody(answer: bytes) -> None:
-    refused("not signed by a key|cannot be read", PROVIDER.token(), keys=KeySet("https://x", 3600, lambda _: answer))
+@pytest.mark.parametrize("response", [b"", b"[]", b'{"keys": 5}', b'{"keys": [5, {}]}', b"[" * 100_000])
+def test_a_strange_answer_of_the_server_accepts_nobody(response: bytes) -> None:
+    refused("not signed by a key|cannot be read", PROVIDER.token(), keys=KeySet("https://x", 3600, lambda _: response))
 
 
 def test_a_token_that_is_only_taken_because_clocks_differ_gives_a_login_that_can_be_used() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from klamm.client.consume.group.membership import (
     GroupMembership,
-    JoinAnswer,
+    JoinResult,
     MemberState,
     SendHeartbeat,
     SendJoin,
@@ -39,8 +39,8 @@ def membership(**changes: Any) -> GroupMembership:
     return GroupMembership(**(arguments | changes))
 
 
-def joined(error: ErrorCode = ErrorCode.NONE, generation_id: int = 1, **changes: Any) -> JoinAnswer:
-    return JoinAnswer(
+def joined(error: ErrorCode = ErrorCode.NONE, generation_id: int = 1, **changes: Any) -> JoinResult:
+    return JoinResult(
         error, generation_id=generation_id, **({"member_id": "m", "leader": "x", "protocol_name": "range"} | changes)
     )
 

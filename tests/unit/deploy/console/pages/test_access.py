@@ -33,8 +33,8 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
             (visit,) = visitors._visits.values()
             monkeypatch.setattr(visit, "user", "ann")
             form = {"token": visit.form_token, "user": user, "password": " se cret "}
-            answer = await client.post("/access/users", data=form, headers={"Accept": "application/json"})
-            assert answer.json()["text"] == f"{user} can log in with the {said}"
+            response = await client.post("/access/users", data=form, headers={"Accept": "application/json"})
+            assert response.json()["text"] == f"{user} can log in with the {said}"
         await visitors.close()
 
     asyncio.run(main())

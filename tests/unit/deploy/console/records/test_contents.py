@@ -39,7 +39,7 @@ class Handler(BaseHTTPRequestHandler):
 
     asked: ClassVar[list[str]] = []
     logins: ClassVar[set[str | None]] = set()
-    answers: ClassVar[dict[str, Any]] = {
+    responses: ClassVar[dict[str, Any]] = {
         "/schemas/ids/1": {"schema": json.dumps(CUSTOMER)},
         "/schemas/ids/2": {
             "schema": json.dumps(ANY),
@@ -67,7 +67,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.asked.append(self.path)
         self.logins.add(self.headers["Authorization"])
-        found = self.answers.get(self.path)
+        found = self.responses.get(self.path)
         self.send_response(404 if found is None else 200)
         self.end_headers()
         self.wfile.write(json.dumps(found).encode())

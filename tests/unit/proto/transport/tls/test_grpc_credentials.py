@@ -31,10 +31,10 @@ async def ask(port: int, authority: CertificateAuthority | None, name: str) -> s
     credentials = channel_credentials(Certificates(TlsFiles(key_store, BOTH)).current)
     async with grpc.aio.secure_channel(f"localhost:{port}", credentials) as channel:
         try:
-            answer: bytes = await channel.unary_unary("/test.Test/WhoAmI")(b"", timeout=20)
+            response: bytes = await channel.unary_unary("/test.Test/WhoAmI")(b"", timeout=20)
         except grpc.aio.AioRpcError as error:
             return error.code().name
-        return answer.decode()
+        return response.decode()
 
 
 def test_a_running_server_takes_new_certificates_and_authorities(tmp_path: Path) -> None:

@@ -57,7 +57,7 @@ class Client:
             request(self.session_id, self.epoch, *partitions, forgotten=forgotten), self.version, now_ms
         )
         assert not context.error
-        error, self.session_id, told = context.answer(
+        error, self.session_id, told = context.response(
             [(partition, outcomes[partition.partition]) for partition in context.partitions]
         )
         assert not error
@@ -141,7 +141,7 @@ def test_a_full_request_closes_the_session_it_names(epoch: int) -> None:
 
 def refused(of: FetchSessions, asked: FetchRequest, version: int = 12) -> ErrorCode:
     context = of.context(asked, version, 0)
-    error, session_id, told = context.answer(())
+    error, session_id, told = context.response(())
     assert error is context.error and session_id == 0 and not told and not context.partitions
     return error
 
@@ -160,9 +160,9 @@ def test_what_is_no_request_of_a_session_is_refused_as_a_whole() -> None:
 
 def test_for_others_than_its_principal_there_is_no_session_of_that_id() -> None:
     of = sessions()
-    _, session_id, _ = of.context(request(0, 0, wanted(0)), 12, 0, "User:ann").answer([(wanted(0), outcome(5))])
+    _, session_id, _ = of.context(request(0, 0, wanted(0)), 12, 0, "User:ann").response([(wanted(0), outcome(5))])
     for epoch in (1, -1, 0):  # go on with it, close it, or replace it
-        of.context(request(session_id, epoch), 12, 0, "User:eve").answer(())
+        of.context(request(session_id, epoch), 12, 0, "User:eve").response(())
     assert of.context(request(session_id, 1), 12, 0, "User:eve").error is ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert of.context(request(session_id, 1), 12, 0, "User:ann").error is ErrorCode.NONE
 
@@ -173,7 +173,7 @@ def test_the_same_request_twice_is_answered_once() -> None:
     parked = client.sessions.context(request(client.session_id, 1), 12, 0)
     assert client.sessions.context(request(client.session_id, 2), 12, 0).error is ErrorCode.NONE
     answered: list[Answered] = [(wanted(0), outcome(5))]
-    assert parked.answer(answered)[0] is ErrorCode.INVALID_FETCH_SESSION_EPOCH
+    assert parked.response(answered)[0] is ErrorCode.INVALID_FETCH_SESSION_EPOCH
 
 
 def test_topics_by_id_and_by_name_are_different_partitions() -> None:
