@@ -16,13 +16,13 @@ from ..proto.identifiers import BrokerId, NodeId
 from .state_machine import MetadataStateMachine
 
 _RETRY_S: Final = 0.5
-"""After this time it asks again, then after twice that, and so on. The other controller may have lost the election
-or be of an older version, or none had the whole log.
+"""The first pause between two attempts; it doubles each time. There may have been no live transferee, or it may have
+failed, or be of an older version. The pauses keep failing transfers from holding up all commands.
 """
 _RETRY_S_MAX: Final = 60.0
 
 
-class Heirs(Protocol):
+class TransferringRaft(Protocol):
     """What this needs of `RaftNode`."""
 
     def hand_over(self, avoid: Collection[NodeId]) -> NodeId | None: ...
@@ -36,7 +36,7 @@ def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
     return frozenset(NodeId(each.broker_id) for each in image.brokers.values() if each.in_maintenance)
 
 
-async def leave_during_maintenance(node_id: NodeId, raft: Heirs, machine: MetadataStateMachine) -> None:
+async def leave_during_maintenance(node_id: NodeId, raft: TransferringRaft, machine: MetadataStateMachine) -> None:
     """Hands over whenever it has to, forever. For a controller that shares its process with the broker of its id."""
     retry_s = _RETRY_S
     while True:

@@ -8,7 +8,7 @@ calls `tick` and `sync` after every input and whenever `next_step_s` has come, a
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final, Protocol
@@ -35,6 +35,7 @@ from .membership import Observer
 from .messages import CANDIDATE, LEADER, Applier
 from .quorum_folder import QuorumFolder
 from .snapshot_store import Snapshot, SnapshotStore
+from .transfer import Completion, LeadershipTransfer, Proposal, choose_transferee
 from .voters import Voter, VoterChange, VoterSet, is_majority, places
 
 logger = logging.getLogger(__name__)
@@ -45,9 +46,6 @@ _CHANGE_WAIT_MS: Final = 2_000
 """How long a change of the voters waits for controllers that do not answer. They may have just started, and so may this
 leadership.
 """
-
-Completion = Callable[[bytes | Exception], None]
-"""Called once, with the result of `apply` or with OutcomeUnknownError."""
 
 
 class LibraryFactory(Protocol):
@@ -102,6 +100,7 @@ class RaftCore:
             folder.journal.voters.at,
         )
         self._change: _PendingChange | None = None
+        self._transfer: LeadershipTransfer | None = None
         self._library: Any = library(folder=folder, applier=self, config=config, clock=clock, random=random)
         self._library.load(snapshots)
         self._reported_role = self.role
@@ -217,9 +216,9 @@ class RaftCore:
         else:
             self._library.connection_lost(node_id)
 
-    def propose(self, command: bytes, completion: Completion) -> int:
-        """Appends a command and returns its index; `step` makes it durable and sends it. b"" is a no-op: it is never
-        applied, and completes after everything before it.
+    def propose(self, command: bytes, completion: Completion) -> Proposal:
+        """Appends a command, or holds it during a hand-over; `step` makes it durable and sends it. b"" is a no-op: it
+        is never applied, and completes after everything before it.
 
         :raises NotRaftLeaderError: nothing was appended
         :raises ValueError: the command is too large for one message
@@ -228,21 +227,55 @@ class RaftCore:
             raise NotRaftLeaderError(self.leader_id)
         if len(command) > COMMAND_BYTES_MAX:
             raise ValueError(f"a command of {len(command)} bytes; the limit is {COMMAND_BYTES_MAX}")
-        index = self.last_index + 1
-        self._folder.journal.add(REGULAR + command if command else NO_OP, index, self.term)
-        self._pending[index] = completion
-        return index
+        proposal = Proposal(command, completion)
+        if self._transfer is None:
+            self._append(proposal)
+        else:
+            self._transfer.held.append(proposal)
+        return proposal
 
-    def abandon(self, index: int) -> None:
-        """Drops the completion of a proposal. The command may still be committed."""
-        self._pending.pop(index, None)
+    def _append(self, proposal: Proposal) -> None:
+        index = proposal.index = self.last_index + 1
+        self._folder.journal.add(REGULAR + proposal.command if proposal.command else NO_OP, index, self.term)
+        self._pending[index] = proposal.completion
+
+    def abandon(self, proposal: Proposal) -> None:
+        """Drops the completion of a proposal. The command may still be committed, unless it was held until now."""
+        if proposal.index is not None:
+            self._pending.pop(proposal.index, None)
+        elif self._transfer is not None and proposal in self._transfer.held:
+            self._transfer.held.remove(proposal)
+
+    @property
+    def transferee(self) -> NodeId | None:
+        """The voter to which this leader is handing over. Nothing may be appended while there is one (rule 31)."""
+        return None if self._transfer is None else self._transfer.transferee
 
     def hand_over(self, avoid: Collection[NodeId]) -> NodeId | None:
-        """See `RaftNode.hand_over`. The next `tick` returns the message."""
-        heir: NodeId | None = self._library.hand_over(avoid) if self.role is RaftRole.LEADER else None
-        if heir is not None:
-            logger.info("raft_leadership_handed_over node=%d to=%d term=%d", self._node_id, heir, self.term)
-        return heir
+        """See `RaftNode.hand_over`. `tick` carries the transfer out."""
+        if self.role is RaftRole.LEADER and self._transfer is None:
+            voters = [voter for voter in self._library.voter_progress() if voter.node_id not in avoid]
+            transferee = choose_transferee(voters, self.commit_index)
+            if transferee is not None:
+                self._transfer = LeadershipTransfer(transferee, self._config, self._clock.monotonic_ms())
+                logger.info("raft_hand_over_began node=%d to=%d term=%d", self._node_id, transferee, self.term)
+        return self.transferee
+
+    def _advance_transfer(self, transfer: LeadershipTransfer) -> None:
+        """Sends TimeoutNow once the transferee is up to date, or aborts a transfer that has taken too long."""
+        now_ms, transferee = self._clock.monotonic_ms(), transfer.transferee
+        if now_ms >= transfer.deadline_ms:
+            logger.warning("raft_hand_over_aborted node=%d to=%d term=%d", self._node_id, transferee, self.term)
+            self._transfer = None
+            for proposal in transfer.held:
+                self._append(proposal)
+        elif transfer.take_timeout_now(
+            match_index=self._library.match_index_of(transferee),
+            commit_index=self.commit_index,
+            last_index=self.last_index,
+            now_ms=now_ms,
+        ):
+            self._library.send_timeout_now(transferee)
 
     def change_voters(self, change: VoterChange, completion: Completion) -> None:
         """Adds or removes a voter. A new one first copies the log. `completion` gets b"" once the change is committed.
@@ -278,7 +311,7 @@ class RaftCore:
             return
         try:
             voters = self._next_voters(pending)
-        except (VoterChangeError, NotRaftLeaderError) as error:
+        except VoterChangeError as error:
             self._change = None
             pending.completion(error)
             return
@@ -293,17 +326,15 @@ class RaftCore:
     def _next_voters(self, pending: _PendingChange) -> VoterSet | None:
         """The voters after a change; None if it must wait.
 
-        :raises VoterChangeError, NotRaftLeaderError: there is nothing to wait for
+        :raises VoterChangeError: there is nothing to wait for
         """
         change, library = pending.change, self._library
         change.check(self.voters)
         node_id = change.voter.node_id
         if change.removes:
             if node_id == self._node_id:
-                heir = self.hand_over(())
-                if heir is not None:
-                    raise NotRaftLeaderError(heir)
-                return None  # until another one has the whole log
+                self.hand_over(())
+                return None  # the end of the leadership completes the change; an aborted transfer is tried again
         else:
             found = self._caught_up(pending)
             if found is None:
@@ -368,8 +399,10 @@ class RaftCore:
         and its followers work at the same time (Raft thesis, 10.2.1)."""
         library = self._library
         library.doTick(0.0)
-        if self._change is not None:
+        if self._change is not None and self._transfer is None:
             self._advance_change(self._change)
+        if self._transfer is not None:
+            self._advance_transfer(self._transfer)
         if (
             self._entries_since_snapshot >= self._config.snapshot_entries_max
             or self._bytes_since_snapshot >= self._config.snapshot_bytes_max
@@ -397,7 +430,8 @@ class RaftCore:
 
     def next_step_s(self) -> float:
         """The time, in seconds of the clock, at which `step` must be called even without any input."""
-        return float(self._library.next_tick_s())
+        tick_s = float(self._library.next_tick_s())
+        return tick_s if self._transfer is None else min(tick_s, self._transfer.deadline_ms / 1000)
 
     def take_role_changes(self) -> list[tuple[RaftRole, int]]:
         """Changes of (role, term) since the last call, in order."""
@@ -454,6 +488,9 @@ class RaftCore:
         pending, self._pending = self._pending, {}
         for completion in pending.values():
             completion(OutcomeUnknownError("leadership was lost after the command was appended"))
+        transfer, self._transfer = self._transfer, None
+        for proposal in () if transfer is None else transfer.held:
+            proposal.completion(NotRaftLeaderError(None))
         change, self._change = self._change, None
         if change is not None:
             change.completion(NotRaftLeaderError(None))

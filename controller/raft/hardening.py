@@ -9,7 +9,7 @@ Incoming messages enter through `receive` (messages.py); outgoing ones wait in `
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any
 
@@ -22,6 +22,7 @@ from .messages import FOLLOWER, LEADER, Applier, RaftMessages
 from .pre_vote import PreVote
 from .quorum_folder import QuorumFolder
 from .snapshot_store import Snapshot, SnapshotAssembler, SnapshotStore
+from .transfer import VoterProgress
 from .voters import Voter, VoterSet
 
 
@@ -144,21 +145,21 @@ class HardenedRaft(RaftMessages):
         heard_at.update(silent)
         self._excused = set(heard_at)
 
-    def hand_over(self, avoid: Collection[NodeId]) -> NodeId | None:
-        """As leader, asks another voter to campaign at once; see `RaftNode.hand_over`."""
-        last_index, heard_at = self._journal.last_index, self._SyncObj__lastResponseTime
-        # The match index of a learner stays 0.
-        able = [
-            node
-            for node in sorted(self._SyncObj__otherNodes, key=lambda node: node.id)
-            if node.id not in avoid and self._SyncObj__raftMatchIndex[node] == last_index
+    def voter_progress(self) -> list[VoterProgress]:
+        """As leader: the other voters that are live, in the order of their ids. Learners are not among them."""
+        return [
+            VoterProgress(node_id, self.match_index_of(node_id), self._SyncObj__lastResponseTime[self._nodes[node_id]])
+            for node_id in sorted(self.live_voters() - {self._self_id})
         ]
-        if not able:
-            return None
-        heir: NodeId = max(able, key=heard_at.__getitem__).id  # one that is down may still have the whole log
+
+    def match_index_of(self, node_id: NodeId) -> int:
+        """As leader: the last entry that another voter is known to have."""
+        return self._SyncObj__raftMatchIndex[self._nodes[node_id]]
+
+    def send_timeout_now(self, node_id: NodeId) -> None:
+        """As leader, asks another voter to campaign at once."""
         request = TimeoutNow(term=self._SyncObj__raftCurrentTerm)
-        self.outbox.append((heir, RaftMessage(sender_id=self._self_id, timeout_now=request)))
-        return heir
+        self.outbox.append((node_id, RaftMessage(sender_id=self._self_id, timeout_now=request)))
 
     def next_tick_s(self) -> float:
         """The time at which the library has to act even without a message."""

@@ -38,6 +38,10 @@ _REQUESTS: Final = frozenset({"observe", "request_vote"})
 class Applier(Protocol):
     """Receives committed entries."""
 
+    @property
+    def transferee(self) -> NodeId | None:
+        """The voter to which this leader is handing over. Nothing may be appended while there is one."""
+
     def apply_entry(self, entry: Entry) -> None:
         """Takes one committed entry, in order."""
 
@@ -198,6 +202,8 @@ class RaftMessages(RaftMembership):
         """A learner gets entries, but counts neither for a commit nor for the majority that the leader must reach."""
         self._SyncObj__raftMatchIndex[node] = 0
         if self._learners.is_new(node.id, response.learner_id):
+            if self._applier.transferee is not None:
+                return  # it responds to the next heartbeat, too
             target = self._journal.last_index + 1
             self._journal.add(NO_OP, target, self._SyncObj__raftCurrentTerm)
             self._learners.add(node.id, response.learner_id, target)

@@ -215,40 +215,41 @@ class RaftNode:
 
     async def propose(self, command: bytes, *, timeout_ms: int) -> bytes:
         """Appends a command and returns the result of `apply`. b"" is a barrier: it returns once everything before it
-        is applied.
+        is applied. During a hand-over, the command waits for its end.
 
         :raises NotRaftLeaderError: nothing was appended
-        :raises OutcomeUnknownError: it was appended, and may or may not be committed
+        :raises OutcomeUnknownError: it may or may not be committed
         """
         if self._core is None or self._loop is None:
             raise NotRaftLeaderError(None)
         response: asyncio.Future[bytes] = self._loop.create_future()
         core = self._core
-        index = core.propose(command, partial(_complete, response))
+        proposal = core.propose(command, partial(_complete, response))
         self._schedule_step()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await response
         except TimeoutError:
-            raise OutcomeUnknownError(f"entry {index} was not committed within {timeout_ms} ms") from None
+            raise OutcomeUnknownError(f"the command was not committed within {timeout_ms} ms") from None
         finally:
-            core.abandon(index)
+            core.abandon(proposal)
 
     def hand_over(self, avoid: Collection[NodeId] = ()) -> NodeId | None:
-        """Asks another controller, none of `avoid`, to take over the leadership at once (Raft thesis, 3.10).
+        """Begins to transfer the leadership to another controller, none of `avoid` (transfer.py).
 
-        Returns whom it has asked; None if this node does not lead, or no other one has the whole log right now. This
-        node leads until the other has won its election, so call this again if the role does not change.
+        Returns the transferee, also that of a transfer that is already under way; None if this node does not lead, or
+        no other voter is live. A transfer is aborted after an election timeout, so call this again if the role does
+        not change.
         """
-        heir = self._core.hand_over(avoid) if self._core else None
-        if heir is not None:
+        transferee = self._core.hand_over(avoid) if self._core else None
+        if transferee is not None:
             self._schedule_step()
-        return heir
+        return transferee
 
     async def change_voters(self, change: VoterChange, *, timeout_ms: int) -> None:
         """Adds or removes one voter. Returns once that is committed.
 
-        :raises NotRaftLeaderError: nothing was changed; another controller leads, or is about to
+        :raises NotRaftLeaderError: nothing was changed; this controller does not lead, or has just handed over
         :raises VoterChangeError: nothing was changed; the message says why
         :raises OutcomeUnknownError: it may or may not be changed
         """

@@ -79,7 +79,7 @@ def _change_quorum(seed: int) -> BaseException | None:
             play(history)
         except Exception as error:  # noqa: BLE001 - any error is an outcome
             text = str(error)
-            return error if text.startswith("liveness") else Breach(25, text)
+            return error if isinstance(error, Breach) or text.startswith("liveness") else Breach(25, text)
     return None
 
 

@@ -228,6 +228,22 @@ MUTANTS: Final = (
         world="quorum",
     ),
     Mutant(
+        "appends_during_hand_over",
+        "A leader goes on appending proposals while it hands over.",
+        "Raft thesis, 3.10: the transferee's log falls behind, and it loses the election.",
+        (31,),
+        (rewrite(RaftCore, "propose", ("if self._transfer is None:", "if True:")),),
+        world="quorum",
+    ),
+    Mutant(
+        "held_proposals_forgotten",
+        "A leader that has handed over does not respond to the proposals that it has held.",
+        "Rule 31: their clients wait for a time-out.",
+        (31,),
+        (rewrite(RaftCore, "_fail_pending", ("proposal.completion(NotRaftLeaderError(None))", "pass")),),
+        world="quorum",
+    ),
+    Mutant(
         "metadata_taken_up_half",
         "A broker applies all records of a command except the last one.",
         "Rule 20: it then acts on a state that never existed.",

@@ -33,6 +33,7 @@ def play(seed: int) -> QuorumWorld:
             network.run(random.randrange(10))
         network.run(random.randrange(120))
     network.settle()
+    network.check_hand_over()
     return network
 
 
@@ -44,6 +45,14 @@ def test_random_faults(block: int) -> None:
         except BaseException as error:
             error.add_note(f"seed {seed}: run KLAMM_SEED={seed} pytest {__file__}")
             raise
+
+
+@pytest.mark.parametrize("nodes", [2, 3, 5])
+def test_rule_31_a_hand_over_under_load_succeeds_at_the_first_try(nodes: int) -> None:
+    for seed in range(20):
+        network = QuorumWorld(seed, nodes=nodes)
+        network.settle()
+        network.check_hand_over()
 
 
 def test_the_same_seed_gives_the_same_run() -> None:

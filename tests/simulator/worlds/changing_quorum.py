@@ -152,6 +152,7 @@ def play(seed: int) -> ChangingQuorum:
             network.run(random.randrange(10))
         network.run(random.randrange(200))
     network.settle()
+    network.check_hand_over()
     return network
 
 

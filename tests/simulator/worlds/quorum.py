@@ -2,7 +2,8 @@
 
 It has no event loop, only a heap of events: that is what lets hundreds of seeds run in seconds. After every step it
 checks Raft's rules: one leader per term, committed entries never change, the commit index never falls, and a command
-that was acknowledged to a client is never lost.
+that was acknowledged to a client is never lost. When the faults have ended, the quorum must work again, and a hand-over
+under load must succeed at the first try.
 """
 
 from __future__ import annotations
@@ -22,8 +23,10 @@ from klamm.controller.raft.node import make_core
 from klamm.controller.raft.quorum_folder import MARKER, QuorumFolder, format_new, readmit
 from klamm.proto.identifiers import NodeId
 from klamm.proto.raft_pb2 import RaftMessage
+from simulator.oracles.breach import Breach
 
 FOLDER = Path("/data")
+_DELAY_MS_MAX = 400
 FAST = RaftConfig(
     heartbeat_interval_ms=50,
     election_timeout_ms_min=160,
@@ -107,6 +110,7 @@ class QuorumWorld:
         self.leader_of_term: dict[int, NodeId] = {}
         self.acked: dict[int, str] = {}
         self.unknown: set[str] = set()
+        self.refused: set[str] = set()  # held during a hand-over, and never appended
         self.messages = 0
         self._events: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
@@ -199,24 +203,24 @@ class QuorumWorld:
         controller = self.leader() if node_id is None else self.controllers[node_id]
         if controller is None or controller.core is None:
             return False
-        placed: list[int] = []
 
         def complete(result: bytes | Exception) -> None:
             if isinstance(result, Exception):
-                self.unknown.add(command)
+                (self.refused if isinstance(result, NotRaftLeaderError) else self.unknown).add(command)
                 return
             assert result == b"done " + command.encode()
-            self.acked[placed[0]] = command
+            assert proposal.index is not None
+            self.acked[proposal.index] = command
 
         try:
-            placed.append(controller.core.propose(command.encode(), complete))
+            proposal = controller.core.propose(command.encode(), complete)
         except NotRaftLeaderError:
             return False
         self.at(0, lambda: self._step(controller))
         return True
 
     def hand_over(self) -> None:
-        """Lets the leader ask another node to take over, if one has the whole log."""
+        """Lets the leader ask another node to take over."""
         controller = self.leader()
         if controller is not None and controller.core is not None and controller.core.hand_over(()) is not None:
             self._step(controller)
@@ -286,7 +290,7 @@ class QuorumWorld:
             for _ in range(copies):
                 delay_ms = self.random.randrange(3)
                 if self.random.random() < self.delay:
-                    delay_ms = self.random.randrange(400)
+                    delay_ms = self.random.randrange(_DELAY_MS_MAX)
                 self.at(delay_ms, lambda data=data, node_id=node_id: self._deliver(sender.node_id, node_id, data))
 
     def _deliver(self, sender: NodeId, node_id: NodeId, data: bytes) -> None:
@@ -345,14 +349,48 @@ class QuorumWorld:
         return all(c.core is not None and c.core.role is not RaftRole.NON_VOTER for c in self.controllers.values())
 
     def check_acked(self) -> None:
-        """Every acked command is in every controller's state, once, and at the index that the client was told."""
+        """Every acked command is in every controller's state, once, and at the index that the client was told. No
+        refused one is there."""
         histories = [controller.machine.applied for controller in self.controllers.values()]
         assert all(history == histories[0] for history in histories), "states differ"
         commands = [command for _, command in histories[0]]
         assert len(set(commands)) == len(commands), "a command was applied twice"
+        if twice := self.refused.intersection(commands):
+            raise Breach(31, f"{min(twice)} was refused, and applied all the same")
         applied = dict(histories[0])
         for index, command in self.acked.items():
             assert applied.get(index) == command, f"{command} was acked at {index}, where {applied.get(index)} is"
+
+    def check_hand_over(self) -> None:
+        """Rule 31, after `settle`: while a command arrives every millisecond, the transferee wins the next term before
+        any election timeout, and each command is either acked or refused."""
+        self.run(_DELAY_MS_MAX + self.config.election_timeout_ms_max)  # a late message could start another election
+        leader = self.leader()
+        assert leader is not None and leader.core is not None, "liveness: a healthy quorum has lost its leader"
+        core, term = leader.core, leader.core.term
+        if len(core.voters.voters) == 1:
+            return
+        accepted: set[str] = set()
+
+        def load(for_ms: int) -> None:
+            for _ in range(for_ms):
+                if self.leader() not in (None, leader):
+                    return
+                if self.propose(command := f"load-{len(accepted)}", leader.node_id):
+                    accepted.add(command)
+                self.run(1)
+
+        load(self.random.randrange(5))
+        transferee = core.hand_over(())
+        self._step(leader)
+        load(self.config.election_timeout_ms_min)
+        successor = self.leader_of_term.get(term + 1)
+        if transferee is None or successor != transferee or self.leader() is not self.controllers[transferee]:
+            raise Breach(31, f"controller {leader.node_id} handed over to {transferee}; {successor} won the next term")
+        if unanswered := accepted - self.refused - set(self.acked.values()):
+            raise Breach(31, f"{min(unanswered)} was neither acked nor refused during a hand-over")
+        assert self.run(1_000, self._agreed), "liveness: the controllers do not come to the same state"
+        self.check_acked()
 
 
 def random_fault(network: QuorumWorld) -> None:

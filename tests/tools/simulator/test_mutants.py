@@ -15,7 +15,7 @@ from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
 
-RULES = {*range(30), *(f"T{number}" for number in range(1, 36))}
+RULES = {*range(32), *(f"T{number}" for number in range(1, 36))}
 
 
 def _code_of(found: Any) -> Any:

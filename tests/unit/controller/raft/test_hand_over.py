@@ -1,33 +1,154 @@
-"""Elections without a time-out: a leader hands over to a voter with the whole log, or dies and voters take turns."""
+"""Elections without a time-out: a leader hands over to another voter (rule 31), or dies and voters take turns."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import pytest
-from klamm.controller.raft.contract import RaftConfig, RaftRole
+from klamm.controller.raft.contract import NotRaftLeaderError, RaftConfig, RaftRole
+from klamm.controller.raft.voters import Voter, VoterChange
 from klamm.proto.identifiers import NodeId
-from klamm.proto.raft_pb2 import AppendEntries, RaftMessage, TimeoutNow
+from klamm.proto.raft_pb2 import AppendEntries, NextNodeIndex, RaftMessage, RequestVote, TimeoutNow
 from unit.controller.raft.raft_by_hand import Node, entries
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, Quorum, run_quorum
+
+Results = list[bytes | Exception]
 
 
 def asked(messages: list[tuple[NodeId, RaftMessage]]) -> list[int]:
     return [node_id for node_id, message in messages if message.HasField("timeout_now")]
 
 
-def test_a_leader_asks_a_voter_that_has_every_entry() -> None:
+def acknowledge(node: Node, sender: int) -> list[int]:
+    """Acks the whole log, and returns the voters that are then sent TimeoutNow."""
+    ack = NextNodeIndex(term=node.core.term, next_node_index=node.core.last_index + 1, success=True)
+    return asked(node.receive(sender, next_node_index=ack))
+
+
+def handing_over() -> Node:
+    """A leader that has sent TimeoutNow to controller 1."""
+    node = Node()
+    node.lead()
+    assert node.core.hand_over(()) == 1
+    assert asked(node.core.step()) == [1]
+    return node
+
+
+def lead_for(node: Node, duration_ms: int) -> None:
+    """Lets time pass, in which controller 2 keeps responding."""
+    node.clock.now_ms += duration_ms
+    node.ack(2)
+
+
+def depose(node: Node) -> None:
+    term = node.core.term
+    vote = RequestVote(term=term + 1, last_log_index=node.core.last_index, last_log_term=term)
+    assert any(message.HasField("vote_granted") for _, message in node.receive(1, request_vote=vote))
+
+
+def test_rule_31_the_transferee_is_brought_up_to_date_before_it_is_asked() -> None:
     node = Node()
     assert node.core.hand_over(()) is None  # it does not lead
     node.lead()
+    node.ack(2)
+    node.core.propose(b"x", lambda _: None)
+    assert node.core.hand_over({NodeId(1), NodeId(2)}) is None
+    assert node.core.hand_over({NodeId(1)}) == 2
+    assert not asked(node.core.step())
+    assert not acknowledge(node, 1)
+    assert acknowledge(node, 2) == [2]
+    assert node.core.role is RaftRole.LEADER  # until another has won
+
+
+def test_rule_31_appended_proposals_are_committed_before_the_transferee_is_asked() -> None:
+    node, results = Node(nodes=5), Results()
+    node.lead()
+    node.core.propose(b"x", results.append)
+    assert node.core.hand_over(()) == 1
+    node.core.step()
+    assert not acknowledge(node, 1)
+    assert acknowledge(node, 2) == [1]
+    assert results == [b"done x"]
+
+
+def test_rule_31_held_proposals_are_refused_when_the_transferee_takes_over() -> None:
+    node, results = handing_over(), Results()
+    log = node.log
+    node.core.propose(b"x", results.append)
+    node.core.step()
+    assert not results
+    depose(node)
+    assert [type(result) for result in results] == [NotRaftLeaderError]
+    assert node.log == log
+
+
+def test_rule_31_held_proposals_are_refused_when_the_node_stops() -> None:
+    node, results = handing_over(), Results()
+    node.core.propose(b"x", results.append)
+    node.core.close()
+    assert [type(result) for result in results] == [NotRaftLeaderError]
+
+
+def test_rule_31_held_proposals_are_appended_in_order_after_an_election_timeout() -> None:
+    node, results = handing_over(), Results()
+    proposals = [node.core.propose(command, results.append) for command in (b"x", b"abandoned", b"y")]
+    node.core.abandon(proposals[1])
+    lead_for(node, RaftConfig().election_timeout_ms_min - 1)
+    assert node.core.hand_over(()) == 1  # the same transfer, with the same deadline
+    assert [proposal.index for proposal in proposals] == [None, None, None]
+    assert node.core.next_step_s() == (node.clock.now_ms + 1) / 1000
+    lead_for(node, 1)
+    node.core.propose(b"z", results.append)
+    node.core.step()
+    node.ack(2)
+    assert results == [b"done x", b"done y", b"done z"]
+    assert [command for _, command in node.machine.applied] == ["x", "y", "z"]
+
+
+def test_rule_31_neither_a_learner_nor_a_change_of_voters_appends_during_a_transfer() -> None:
+    node, results = handing_over(), Results()
+    log = node.log
+    node.core.change_voters(VoterChange(Voter(NodeId(2)), removes=True, any_directory=True), results.append)
+    node.core.step()
+    node.receive(2, next_node_index=NextNodeIndex(term=node.core.term, next_node_index=2, reset=True, learner_id=7))
+    assert node.log == log
+    depose(node)
+    assert [type(result) for result in results] == [NotRaftLeaderError]
+
+
+def test_the_removal_of_the_leader_is_refused_only_when_another_one_takes_over() -> None:
+    node, results = Node(), Results()
+    node.lead()
+    node.core.change_voters(VoterChange(Voter(NodeId(0)), removes=True, any_directory=True), results.append)
+    assert asked(node.core.step()) == [1]
+    assert not results  # its client would find the same leader again
+    depose(node)
+    assert [type(result) for result in results] == [NotRaftLeaderError]
+
+
+def test_timeout_now_is_repeated_once_per_heartbeat_interval() -> None:
+    node = handing_over()
+    assert not asked(node.core.step())
+    node.clock.now_ms += RaftConfig().heartbeat_interval_ms
+    assert asked(node.core.step()) == [1]
+
+
+def test_a_silent_voter_is_no_transferee() -> None:
+    node = Node()
+    node.lead()
+    lead_for(node, RaftConfig().leader_fallback_timeout_ms + 1)
+    assert node.core.hand_over({NodeId(2)}) is None
+
+
+def test_a_voter_that_lacks_committed_entries_is_the_second_choice() -> None:
+    node = Node()
+    node.lead()
     node.core.propose(b"x", lambda _: None)
     node.core.step()
-    assert node.core.hand_over(()) is None
     node.ack(2)
-    assert node.core.hand_over({NodeId(2)}) is None
-    assert node.core.hand_over({NodeId(1)}) == 2
-    assert asked(node.core.step()) == [2]
-    assert node.core.role is RaftRole.LEADER  # until another has won
+    node.clock.now_ms += 10
+    node.ack(1, next_index=node.core.last_index)
+    assert node.core.hand_over(()) == 2
 
 
 def test_of_two_voters_it_asks_the_one_that_it_heard_last() -> None:
@@ -59,11 +180,13 @@ def test_another_controller_leads_without_a_time_out(tmp_path: Path) -> None:
         await leader.propose(b"one", timeout_ms=5_000)
         await quorum.until(lambda: all(leader.lag_of(node_id) == 0 for node_id in quorum.voters), "acks")
         avoided = next(node_id for node_id, node in quorum.nodes.items() if node is not leader)
-        heir = leader.hand_over({avoided})
-        assert heir is not None
-        await quorum.until(lambda: quorum.nodes[heir].role is RaftRole.LEADER, "the heir does not lead")
+        transferee = leader.hand_over({avoided})
+        assert transferee is not None
+        with pytest.raises(NotRaftLeaderError):
+            await leader.propose(b"held", timeout_ms=5_000)
+        await quorum.until(lambda: quorum.nodes[transferee].role is RaftRole.LEADER, "the transferee does not lead")
         assert leader.role is RaftRole.FOLLOWER
-        await quorum.nodes[heir].propose(b"two", timeout_ms=5_000)
+        await quorum.nodes[transferee].propose(b"two", timeout_ms=5_000)
 
     run_quorum(tmp_path, test, config=NO_HEARTBEATS)
 
