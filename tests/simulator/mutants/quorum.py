@@ -123,11 +123,11 @@ MUTANTS: Final = (
                 ActiveController,
                 "propose",
                 (
-                    "answer = await self._raft.propose(entry, timeout_ms=timeout_ms)",
+                    "result = await self._raft.propose(entry, timeout_ms=timeout_ms)",
                     "from klamm.controller.decisions.state import apply\n"
                     "        under_way = asyncio.ensure_future(self._raft.propose(entry, timeout_ms=timeout_ms))\n"
                     "        under_way.add_done_callback(lambda done: done.cancelled() or done.exception())\n"
-                    "        answer = apply(self._machine.state, entry).response.SerializeToString()",
+                    "        result = apply(self._machine.state, entry).response.SerializeToString()",
                 ),
             ),
         ),
