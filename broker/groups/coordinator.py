@@ -24,13 +24,16 @@ from ..coordination.keys import fits
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import Submit
 from .classic.join import check_join
+from .classic_lookup import group_of_member, group_to_join
 from .commit_topics import CommitTopics
 from .committed_offsets import OffsetsOfGroup
 from .consumer.succession import IsConnected
+from .consumer_lookup import group_for_heartbeat
 from .group import Group
 from .group_config import GroupConfig
 from .group_factory import GroupFactory
 from .group_listing import ask_each, describe_consumer_group, describe_group, list_shard
+from .group_loaders import GROUP_LOADERS, NewGroupLoader
 from .group_request import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResult,
@@ -64,7 +67,7 @@ _PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 
 
 class GroupCoordinator(Coordinator[GroupShard]):
-    """See the module. `start` before the first metadata; the rest of its life is in `Coordinator`."""
+    """Serves all requests about groups and their offsets. Call `start` before the first metadata."""
 
     def __init__(
         self,
@@ -76,6 +79,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         clock: Clock,
         on_fatal: Callable[[Exception], None],
         is_connected: IsConnected,
+        loaders: Sequence[NewGroupLoader] = GROUP_LOADERS,
     ) -> None:
         super().__init__(
             broker_id=broker_id,
@@ -96,6 +100,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
             read_bytes=config.offsets_load_buffer_size,
             config=config,
             factory=GroupFactory(config, clock, ImageTopics(self._image), is_connected),
+            loaders=loaders,
         )
 
     async def start(self) -> None:
@@ -143,23 +148,25 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return refuse(shard)
-        found = shard.group_to_join(request)
+        found = group_to_join(shard, request)
         if isinstance(found, ErrorCode):
             return refuse(found)
         entry, group = found
-        return await shard.ask_surely(entry, group, lambda ticket, now_ms: group.join(request, ticket, now_ms), refuse)
+        return await shard.ask_committed(
+            entry, group, lambda ticket, now_ms: group.join(request, ticket, now_ms), refuse
+        )
 
     async def sync(self, request: SyncRequest) -> SyncResult:
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
-            # Consumers do not expect to hear of loading here, and give up. The rebalance is lost anyway, as in Kafka.
+            # Consumers give up on COORDINATOR_LOAD_IN_PROGRESS here. The rebalance is lost anyway, as in Kafka.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
-        entry = shard.entries.get(request.group_id)
-        if entry is None:
+        found = group_of_member(shard, request.group_id)
+        if found is None:
             return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
-        group = entry.machine
-        return await shard.ask_surely(
+        entry, group = found
+        return await shard.ask_committed(
             entry, group, lambda ticket, now_ms: group.sync(request, ticket, now_ms), SyncResult
         )
 
@@ -168,10 +175,11 @@ class GroupCoordinator(Coordinator[GroupShard]):
         if isinstance(shard, ErrorCode):
             # While a group is loaded its members count as alive, as in Kafka: they need not know.
             return ErrorCode.NONE if shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else shard
-        entry = shard.entries.get(request.group_id)
-        if entry is None:
+        found = group_of_member(shard, request.group_id)
+        if found is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
-        error = entry.machine.classic_heartbeat(request, shard.clock.monotonic_ms())
+        entry, group = found
+        error = group.classic_heartbeat(request, shard.clock.monotonic_ms())
         shard.schedule(entry)
         return error
 
@@ -180,11 +188,11 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             return LeaveResult(shard)
-        entry = shard.entries.get(request.group_id)
-        if entry is None:
+        found = group_of_member(shard, request.group_id)
+        if found is None:
             unknown = tuple((member, ErrorCode.UNKNOWN_MEMBER_ID) for member in request.members)
             return LeaveResult(ErrorCode.NONE, unknown)
-        group = entry.machine
+        entry, group = found
         return await shard.ask(entry, group, lambda ticket, now_ms: group.leave(request, ticket, now_ms), LeaveResult)
 
     # --- KIP-848 ---
@@ -196,11 +204,11 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
-        found = shard.consumer_group_to_ask(request)
+        found = group_for_heartbeat(shard, request)
         if isinstance(found, ConsumerGroupHeartbeatResult):
             return found
         entry, group, before = found
-        return await shard.ask_surely(
+        return await shard.ask_committed(
             entry,
             group,
             lambda ticket, now_ms: group.heartbeat(request, ticket, now_ms, before),

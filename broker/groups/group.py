@@ -1,15 +1,18 @@
-"""What the coordinator asks of a group, whether it speaks the classic protocol or that of KIP-848. Pure.
+"""The interfaces between the coordinator and the kinds of groups, as Kafka's `Group`. Pure.
 
 A group is a state machine of its shard (`coordination/effects.py`): it decides and returns effects, `shard.py` acts.
+`Group` holds only what every kind has. The requests of a kind's own protocol are methods of its class, which
+`GroupShard.find` looks up. CONTRIBUTING.md says how to add a kind.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode
 from ..coordination.effects import Effects, StateMachine, StateRecord, Ticket
+from ..coordination.replay import LogRecord
 from .group_request import (
     DescribedGroup,
     GroupState,
@@ -21,10 +24,11 @@ from .group_request import (
     OffsetCommitRequest,
     SyncRequest,
 )
+from .modern.topics_view import TopicsView
 
 
 class Group(StateMachine, Protocol):
-    """The part of a group that is the same for both types. Times are the clock's monotonic time in ms."""
+    """What every kind of group implements. Times are the clock's monotonic time in ms."""
 
     @property
     def group_id(self) -> str: ...
@@ -39,37 +43,51 @@ class Group(StateMachine, Protocol):
     def member_count(self) -> int: ...
 
     @property
-    def is_gone(self) -> bool:
-        """The group has no members, nobody is about to join, and no record of its own is left or was ever written."""
+    def metadata_bytes(self) -> int:
+        """The approximate memory of the opaque metadata that members have sent. Only classic members send any."""
 
     @property
-    def metadata_bytes(self) -> int:
-        """The memory that the protocols of all members take, about. Members of KIP-848 have none."""
+    def mirrors_log(self) -> bool:
+        """True if the group's state is exactly what its records say, including those that are not committed yet.
 
-    def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
-        """The part of one member, named by its id or its instance id; 0 if there is no such member."""
+        The shard then delays each successful response until those records are committed (rule 21).
+        """
 
-    def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a JoinResult. The request must have passed `classic.join.check_join`."""
+    @property
+    def is_gone(self) -> bool:
+        """True if the group has no members, nobody is about to join, and it needs no record in the log."""
 
-    def sync(self, request: SyncRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Replies with a SyncResult."""
+    @property
+    def is_replaceable(self) -> bool:
+        """True if a group of another kind may take over the id and the offsets now, after this one's tombstones."""
 
-    def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
-        """Heartbeat: NONE, or REBALANCE_IN_PROGRESS if the member must join again."""
+    @property
+    def classic_protocol(self) -> ClassicProtocolGroup | None:
+        """The group itself if it serves members of the classic protocol, otherwise None."""
+
+    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
+        """Topics were created or deleted, or got more partitions."""
 
     def die(self) -> Effects:
-        """Another group has taken the place of this one. Clients that wait here are told to ask again."""
+        """Another group has replaced this one. Clients that wait here must get a response that makes them retry."""
 
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """May this member commit now? As in Kafka, a commit also counts as a sign of life."""
+        """NONE if the client may commit now. A kind without committed offsets returns GROUP_ID_NOT_FOUND."""
 
-    def check_offset_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode: ...
+    def check_offset_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """NONE if the client may read the offsets. With GROUP_ID_NOT_FOUND it sees none, and gets no error."""
+
+    def check_offset_delete(self) -> ErrorCode:
+        """NONE if OffsetDelete may remove offsets of topics that the group does not read (KIP-496)."""
 
     def is_subscribed_to(self, topic: str) -> bool:
         """OffsetDelete refuses such a topic, and its offsets do not expire (KIP-496, KIP-211)."""
+
+    @property
+    def may_expire(self) -> bool:
+        """True if old offsets may expire now, and the group itself once it has neither members nor offsets."""
 
     @property
     def offsets_expire_since_ms(self) -> int | None:
@@ -80,16 +98,59 @@ class Group(StateMachine, Protocol):
 
     # --- lists, deletion ---
 
-    def listed(self) -> ListedGroup: ...
+    def listed(self) -> ListedGroup:
+        """For ListGroups."""
 
     def described(self) -> DescribedGroup:
-        """For DescribeGroups."""
+        """For DescribeGroups. Every kind but the classic one returns `DescribedGroup.not_classic`."""
 
     def check_delete(self) -> ErrorCode:
-        """NON_EMPTY_GROUP unless it is empty or dead."""
+        """NONE if DeleteGroups may remove the group; NON_EMPTY_GROUP if it has members."""
 
     def tombstones(self) -> Sequence[StateRecord]:
-        """The records that delete the group's own state. Its offsets are the shard's matter."""
+        """The records that delete the group's own state. The shard deletes its offsets."""
+
+
+class ClassicProtocolGroup(Group, Protocol):
+    """A group that serves JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+
+    Classic groups do, and so do consumer groups, because their members may migrate one by one (KIP-848).
+    """
+
+    def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
+        """One member's part of `metadata_bytes`, by its id or its instance id; 0 if there is no such member."""
+
+    def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> Replacement | None:
+        """The group that the member must join instead of this one, or None."""
+
+    def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
+        """Replies with a JoinResult. The request must have passed `classic.join.check_join`."""
+
+    def sync(self, request: SyncRequest, ticket: Ticket, now_ms: int) -> Effects:
+        """Replies with a SyncResult."""
+
+    def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
+        """NONE, REBALANCE_IN_PROGRESS if the member must join again, or the reason why it is no member."""
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """LeaveGroup; administrators also remove members with it."""
+        """Replies with a LeaveResult. Administrators also remove members with it."""
+
+
+class Replacement(NamedTuple):
+    """A group that takes the place of another one as soon as the records are in the log, as one batch."""
+
+    group: ClassicProtocolGroup
+    records: Sequence[StateRecord]
+
+
+class GroupLoader(Protocol):
+    """Rebuilds the groups of one kind from one partition of __consumer_offsets."""
+
+    def replay(self, record: LogRecord) -> bool:
+        """Applies a record. False if it belongs to another kind, or has an unknown version.
+
+        :raises WireError: the record is of this kind, but malformed.
+        """
+
+    def groups(self) -> Iterator[Group]:
+        """The groups that exist after the last record."""

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from .consumer.group import ConsumerGroup
+from .consumer_lookup import why_no_consumer_group
 from .group_request import DescribedConsumerGroup, DescribedGroup, ListedGroup
 from .shard import GroupShard
 
@@ -77,10 +78,10 @@ async def describe_group(shard: GroupShard, group_id: str) -> DescribedGroup:
 
 async def describe_consumer_group(shard: GroupShard, group_id: str) -> DescribedConsumerGroup:
     """For ConsumerGroupDescribe, which knows only groups of KIP-848."""
-    entry = shard.entries.get(group_id)
-    if entry is None or not isinstance(entry.machine, ConsumerGroup):
-        what = "not found" if entry is None else "is not a consumer group"
-        return DescribedConsumerGroup(group_id, ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {what}.")
-    described = entry.machine.described_consumer_group()
+    found = shard.find(group_id, ConsumerGroup)
+    if found is None:
+        return DescribedConsumerGroup(group_id, ErrorCode.GROUP_ID_NOT_FOUND, why_no_consumer_group(shard, group_id))
+    entry, group = found
+    described = group.described_consumer_group()
     error = await shard.committed_through(entry.last_end_offset)
     return described if error is ErrorCode.NONE else DescribedConsumerGroup(group_id, error_of_append(error))

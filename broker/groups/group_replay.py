@@ -2,7 +2,8 @@
 
 A record that cannot be read is logged and skipped, and so is one of an unknown kind, which a newer version may have
 left. Records are taken in the order of the log: the last record of a key counts, and a tombstone separates a group of
-one type from its successor of the other.
+one type from its successor of another. The records of groups go to the loader of their kind
+(`group_loaders.py`).
 
 Nearly all records are offsets, and most of these were committed again later. Parsing them is the slowest part, so only
 the last record of each offset is parsed, after the whole log is read.
@@ -13,25 +14,22 @@ Offsets that were committed in a transaction count if its marker says so. Those 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ...proto.kafka_types import WireError
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
-from .classic.group import ClassicGroup
 from .committed_offsets import CommittedOffsets
-from .consumer import codec as consumer_group_codec
-from .consumer.group import ConsumerGroup
+from .group import Group
 from .group_factory import GroupFactory
+from .group_loaders import NewGroupLoader
 from .records import (
     OFFSET_KEY_VERSIONS,
-    GroupMetadataKey,
     OffsetKey,
     OffsetValue,
     is_known_offset_value,
     key_version,
-    parse_key,
     parse_offset_key,
     parse_offset_value,
 )
@@ -43,13 +41,12 @@ logger = logging.getLogger(__name__)
 class GroupReplay(TransactionalReplay):
     """After `finish`, `offsets` and `groups` have what was found."""
 
-    def __init__(self, name: str, factory: GroupFactory) -> None:
+    def __init__(self, name: str, factory: GroupFactory, loaders: Sequence[NewGroupLoader]) -> None:
         """`name` is that of the partition, for log lines."""
         self._name = name
         self._factory = factory
         self._topics = factory.topics  # as of now: a topic recreated while the log is read is another one
-        self._classic: dict[str, bytes] = {}  # the last generation written; parsed at the end
-        self._consumer: dict[str, ConsumerGroup] = {}
+        self._loaders = [new_loader(factory, name) for new_loader in loaders]
         # Keys are without their version, as both versions mean the same.
         self._last_commits: dict[bytes, LogRecord] = {}
         self._waiting: WaitingCommits[bytes, TransactionalRecord] = WaitingCommits()
@@ -75,13 +72,7 @@ class GroupReplay(TransactionalReplay):
     def _replay(self, record: LogRecord) -> bool:
         if key_version(record.key) in OFFSET_KEY_VERSIONS:
             return self._replay_commit(record)
-        key, value = parse_key(record.key), record.value
-        if isinstance(key, GroupMetadataKey):
-            self._classic.pop(key.group, None)
-            if value is not None:
-                self._classic[key.group] = value
-            return True
-        return self._replay_consumer(record)
+        return any(loader.replay(record) for loader in self._loaders)
 
     def _replay_commit(self, record: LogRecord) -> bool:
         key = record.key[2:]
@@ -127,40 +118,14 @@ class GroupReplay(TransactionalReplay):
             value = replace(value, topic_id=self._topics.id_of(key.topic))
         return key, value
 
-    def _replay_consumer(self, record: LogRecord) -> bool:
-        key = consumer_group_codec.parse_key(record.key)
-        if key is None:
-            return False
-        group = self._consumer.get(key.group_id)
-        if record.value is None:
-            value = None
-        else:
-            value = consumer_group_codec.parse_value(key, record.value)
-            if value is None:
-                return False
-        if group is None:
-            if value is None:
-                return True  # there is nothing to remove
-            group = self._consumer[key.group_id] = self._factory.consumer(key.group_id)
-        # Compaction may put other records of the group before the one that says that it exists.
-        group.replay(key, value, record.written_ms)
-        return True
-
-    def groups(self) -> Iterator[ClassicGroup | ConsumerGroup]:
-        """All groups, each made when it is taken: its sessions begin then. Offsets without a group get a simple one."""
+    def groups(self) -> Iterator[Group]:
+        """All groups, one for each id. Offsets without a group get a simple one."""
         made: set[str] = set()
-        for group_id, group in self._consumer.items():
-            if not group.is_gone:
-                yield group
-                made.add(group_id)
-        for group_id, value in self._classic.items():
-            if group_id in made:
-                continue  # no coordinator writes this: it removes a group before one of the other type comes
-            try:
-                yield self._factory.classic_from_record(group_id, value)
-                made.add(group_id)
-            except WireError as error:
-                logger.warning("group_skipped partition=%s group=%s reason=%s", self._name, group_id, error)
+        for loader in self._loaders:
+            for group in loader.groups():
+                if group.group_id not in made:
+                    made.add(group.group_id)
+                    yield group
         for group_id in self.offsets.group_ids():
             if group_id not in made:
                 yield self._factory.classic(group_id)

@@ -26,11 +26,13 @@ class GroupType(Enum):
     """The protocol that a group speaks. The values are Kafka's words."""
 
     CLASSIC = "classic"
-    CONSUMER = "consumer"
+    CONSUMER = "consumer"  # KIP-848
+    SHARE = "share"  # KIP-932; this broker creates none
+    STREAMS = "streams"  # KIP-1071; this broker creates none
 
 
 class GroupState(Enum):
-    """The values are Kafka's words. ASSIGNING and RECONCILING belong to GroupType.CONSUMER alone."""
+    """The values are Kafka's words. Classic groups are never ASSIGNING or RECONCILING."""
 
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"
@@ -252,6 +254,11 @@ class DescribedGroup:
     protocol_type: str = ""
     protocol_name: str = ""
     members: tuple[DescribedMember, ...] = ()
+
+    @classmethod
+    def not_classic(cls, group_id: str, group_type: GroupType) -> DescribedGroup:
+        """Kafka's refusal for a group of any other kind, which has its own request for descriptions."""
+        return cls(group_id, ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a classic group.", type=group_type)
 
 
 # --- KIP-848 ----------------------------------------------------------------------------------------------------

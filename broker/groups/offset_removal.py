@@ -18,15 +18,14 @@ from ..coordination.append_queue import Write
 from ..coordination.batches import batch_size_bytes
 from ..coordination.effects import StateRecord
 from ..coordination.shard import ShardState
-from .classic.group import ClassicGroup
 from .committed_offsets import Change, ExpiryRule
-from .group_request import CONSUMER_PROTOCOL_TYPE, GroupState, OffsetDeleteResult
+from .group_request import OffsetDeleteResult
 from .records import OffsetKey, offset_record
-from .shard import NO_MEMBERS, GroupEntry, GroupShard
+from .shard import GroupEntry, GroupShard
 
 logger = logging.getLogger(__name__)
 
-_Told = Callable[[ErrorCode], None]
+_Done = Callable[[ErrorCode], None]
 
 _TOMBSTONES_BYTES: Final = 128 * 1024
 """Tombstones need not be in one batch: they are cut into pieces of about this size."""
@@ -34,7 +33,7 @@ _SLICE_MS: Final = 5
 
 
 class OffsetRemoval:
-    """Works on a shard's state; see the module."""
+    """Deletes and expires the offsets and groups of one shard."""
 
     def __init__(self, shard: GroupShard) -> None:
         self._shard = shard
@@ -47,11 +46,11 @@ class OffsetRemoval:
         """Deletes single offsets (KIP-496), but none of a topic that the group reads."""
         shard = self._shard
         entry = shard.entries.get(group_id)
-        if entry is None or entry.machine.state is GroupState.DEAD:
+        if entry is None:
             return OffsetDeleteResult(ErrorCode.GROUP_ID_NOT_FOUND)
         group = entry.machine
-        if group.state not in NO_MEMBERS and group.listed().protocol_type != CONSUMER_PROTOCOL_TYPE:
-            return OffsetDeleteResult(ErrorCode.NON_EMPTY_GROUP)
+        if (error := group.check_offset_delete()) is not ErrorCode.NONE:
+            return OffsetDeleteResult(error)
         shard.queue.flush()
         existing = shard.offsets.partitions(group_id)
         subscribed = {topic: group.is_subscribed_to(topic) for topic in {each.topic for each in partitions}}
@@ -94,7 +93,7 @@ class OffsetRemoval:
             shard.waiters.end(ticket)
         return error_of_append(error)
 
-    def _queue_tombstones(self, gone: Sequence[Change], entry: GroupEntry | None, done: _Told) -> bool:
+    def _queue_tombstones(self, gone: Sequence[Change], entry: GroupEntry | None, done: _Done) -> bool:
         """Appends the tombstones in several batches, the group's own last. False: there is nothing to append.
 
         `done` is called with the first error, or with NONE once all are committed.
@@ -118,8 +117,8 @@ class OffsetRemoval:
                 done(error)
 
         for number, (records, changes) in enumerate(pieces, start=1):
-            taken = _Taken(shard, changes, entry if number == len(pieces) else None)
-            shard.queue.now(Write(records, taken, piece_done))
+            apply = _ApplyDeletions(shard, changes, entry if number == len(pieces) else None)
+            shard.queue.now(Write(records, apply, piece_done))
             if refused:
                 break
         return bool(pieces)
@@ -151,6 +150,7 @@ class OffsetRemoval:
         )
         removable = (
             none_left
+            and group.may_expire
             and group.check_delete() is ErrorCode.NONE
             and group.next_deadline_ms() is None  # a client was given a member id, and is about to join with it
         )
@@ -160,9 +160,8 @@ class OffsetRemoval:
 
     def _rule_of(self, entry: GroupEntry) -> ExpiryRule | None:
         group = entry.machine
-        in_use = isinstance(group, ClassicGroup) and group.state not in NO_MEMBERS
-        if in_use and (group.state is not GroupState.STABLE or group.listed().protocol_type != CONSUMER_PROTOCOL_TYPE):
-            return None  # which topics the members read is not settled, or cannot be known
+        if not group.may_expire:
+            return None
         return ExpiryRule(self._config.offsets_retention_ms, group.offsets_expire_since_ms, group.is_subscribed_to)
 
     def _log_failure(self, error: ErrorCode) -> None:
@@ -171,7 +170,7 @@ class OffsetRemoval:
             logger.warning("tombstones_not_written partition=%s error=%s", self._shard, error.name)
 
 
-class _Taken:
+class _ApplyDeletions:
     """Applies deletions once they are in the log."""
 
     def __init__(self, shard: GroupShard, changes: Sequence[Change], entry: GroupEntry | None) -> None:

@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 
 
 class ShardOffsets:
-    """Works on a shard's state; see the module."""
+    """Commits and fetches the offsets of one shard."""
 
     def __init__(self, shard: GroupShard) -> None:
         self._shard = shard

@@ -1,7 +1,8 @@
 """The groups of one partition of __consumer_offsets, and their committed offsets, in one leader epoch of this broker.
 
-How they are loaded, written and told of time is the runtime's matter (`coordination/shard.py`). This says which groups
-there are: how the group of a request is found or made, when it is forgotten, and how much all groups may take.
+The runtime (`coordination/shard.py`) loads them, writes their records and runs their timers. This module says which
+groups there are: how one is found, added or replaced, when it is forgotten, and how much memory all groups may take.
+It treats all kinds of groups alike (`group.py`).
 """
 
 from __future__ import annotations
@@ -10,46 +11,36 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Protocol, TypeVar
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
 from ..coordination.append_errors import error_of_append
 from ..coordination.append_queue import Write
-from ..coordination.batches import batch_size_bytes
 from ..coordination.effects import Effects, StateRecord, Ticket
 from ..coordination.shard import Entry, Shard, ShardContext, ShardState
 from ..coordination.state_log import StateLog
-from .classic.group import ClassicGroup
-from .classic.members import size_of
 from .committed_offsets import CommittedOffsets
-from .consumer.codec import encoded
-from .consumer.group import ConsumerGroup
-from .consumer.heartbeat_check import check_request
-from .consumer.member import JOIN_EPOCH
-from .consumer.upgrade import NotUpgradableError, upgrade
-from .group import Group
+from .group import Group, Replacement
 from .group_config import GroupConfig
 from .group_factory import GroupFactory
+from .group_loaders import NewGroupLoader
 from .group_replay import GroupReplay
-from .group_request import (
-    UNKNOWN_MEMBER_ID,
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResult,
-    GroupState,
-    JoinRequest,
-    JoinResult,
-    SyncResult,
-)
 from .late_commits import LateCommits
 
 logger = logging.getLogger(__name__)
 
 A = TypeVar("A")
-ResultWithError = TypeVar("ResultWithError", JoinResult, SyncResult, ConsumerGroupHeartbeatResult)
+G = TypeVar("G", bound=Group)
 GroupEntry = Entry[Group]
 
-NO_MEMBERS: Final = (GroupState.EMPTY, GroupState.DEAD)
+
+class _HasError(Protocol):
+    @property
+    def error(self) -> ErrorCode: ...
+
+
+ResultWithError = TypeVar("ResultWithError", bound=_HasError)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -58,13 +49,14 @@ class GroupContext(ShardContext):
 
     config: GroupConfig
     factory: GroupFactory
+    loaders: Sequence[NewGroupLoader]  # one for each kind of group
     group_count: int = 0  # in all shards
     metadata_bytes: int = 0  # of all members of classic groups, in all shards
     expiry_due: asyncio.Event = field(default_factory=asyncio.Event)  # set: look for expired offsets now
 
 
 class GroupShard(Shard[Group]):
-    """See the module."""
+    """The groups and committed offsets of one partition of __consumer_offsets."""
 
     def __init__(self, log: StateLog, topic_id: TopicId, context: GroupContext) -> None:
         super().__init__(log, topic_id, context)
@@ -76,7 +68,7 @@ class GroupShard(Shard[Group]):
     # --- loading, metadata ---
 
     def new_replay(self) -> GroupReplay:
-        return GroupReplay(str(self), self.context.factory)
+        return GroupReplay(str(self), self.context.factory, self.context.loaders)
 
     def take_over(self, replay: GroupReplay) -> Iterator[None]:
         """Takes more groups than the limit allows, too: what was acked is kept."""
@@ -102,8 +94,7 @@ class GroupShard(Shard[Group]):
         """Topics were created, deleted or got more partitions; the factory has the newest."""
         topics, now_ms = self.context.factory.topics, self.clock.monotonic_ms()
         for entry in tuple(self.entries.values()):
-            if isinstance(entry.machine, ConsumerGroup):
-                self.carry_out(entry, entry.machine, entry.machine.metadata_changed(topics, now_ms))
+            self.carry_out(entry, entry.machine, entry.machine.metadata_changed(topics, now_ms))
 
     def topics_deleted(self, topics: Collection[str]) -> None:
         """Their offsets are no longer shown. The next expiry, which is due now, writes the tombstones group by group;
@@ -112,7 +103,7 @@ class GroupShard(Shard[Group]):
         self.context.expiry_due.set()
 
     def settle_offsets(self) -> None:
-        """Takes up which offsets are committed by now. Done with each commit, as nobody may ever fetch them."""
+        """Applies the offsets that are committed by now. Called after each commit, as there may never be a fetch."""
         self.offsets.commit_through(self.log.high_watermark())
 
     # --- how many groups there are, and how large ---
@@ -127,6 +118,41 @@ class GroupShard(Shard[Group]):
         """None if this broker already holds as many groups as it may."""
         return self.add(group.group_id, group) if self.context.group_count < self.context.config.max_groups else None
 
+    def find(self, group_id: str, kind: type[G]) -> tuple[GroupEntry, G] | None:
+        """The group with this id, for a request that only one kind serves. None if it is missing or of another kind."""
+        entry = self.entries.get(group_id)
+        return (entry, entry.machine) if entry is not None and isinstance(entry.machine, kind) else None
+
+    def claim(self, group: Group) -> tuple[GroupEntry, tuple[StateRecord, ...]] | ErrorCode:
+        """The entry for a new group, and the tombstones that its first append must begin with.
+
+        That append makes it the group of the entry. Returns GROUP_ID_NOT_FOUND if the id belongs to a group that is not
+        replaceable, and GROUP_MAX_SIZE_REACHED if this broker holds as many groups as it may.
+        """
+        entry = self.entries.get(group.group_id)
+        if entry is None:
+            entry = self.add_if_room(group)
+            return ErrorCode.GROUP_MAX_SIZE_REACHED if entry is None else (entry, ())
+        if not entry.machine.is_replaceable:
+            return ErrorCode.GROUP_ID_NOT_FOUND
+        return entry, tuple(entry.machine.tombstones())
+
+    def replace(self, entry: GroupEntry, replacement: Replacement) -> ErrorCode:
+        """Appends the records of the replacement now. NONE if they are in the log, and it has taken over the entry."""
+        outcome = ErrorCode.NONE
+
+        def appended(end_offset: Offset) -> None:
+            entry.last_end_offset = end_offset
+            before, entry.machine = entry.machine, replacement.group
+            self.replaced(entry, before)
+
+        def done(error: ErrorCode, in_log: bool) -> None:
+            nonlocal outcome
+            outcome = ErrorCode.NONE if in_log else error
+
+        self.queue.now(Write(replacement.records, appended, done))
+        return error_of_append(outcome)
+
     def remove(self, entry: GroupEntry) -> None:
         if self.holds(entry):
             self.context.group_count -= 1
@@ -134,7 +160,7 @@ class GroupShard(Shard[Group]):
         super().remove(entry)
 
     def decided(self, entry: GroupEntry) -> None:
-        """Takes up how much the group's members say about themselves by now."""
+        """Updates the count of the memory that the metadata of members take."""
         group = entry.machine
         if self.holds(entry):
             size = group.metadata_bytes
@@ -155,7 +181,7 @@ class GroupShard(Shard[Group]):
     def maybe_forget(self, entry: GroupEntry) -> None:
         """Removes a group if nothing is left of it, and nothing in the log but what a later record undoes."""
         group = entry.machine
-        left_no_record = isinstance(group, ConsumerGroup) or entry.last_end_offset == 0
+        left_no_record = group.mirrors_log or entry.last_end_offset == 0
         if group.is_gone and left_no_record and not self.offsets.has_any(entry.key):
             self.remove(entry)
 
@@ -173,21 +199,21 @@ class GroupShard(Shard[Group]):
         self.maybe_forget(entry)
         return result
 
-    async def ask_surely(
+    async def ask_committed(
         self,
         entry: GroupEntry,
         machine: Group,
         begin: Callable[[Ticket, int], Effects],
         refuse: Callable[[ErrorCode], ResultWithError],
     ) -> ResultWithError:
-        """As `ask`, for answers that may take no record of their own.
+        """As `ask`, for responses that may need no record of their own.
 
-        An append of unknown outcome may have changed a consumer group, with nobody waiting for it any more. The answer
-        must not show what the next coordinator may not have (rule 21).
+        An append of unknown outcome may have changed a group that mirrors its log, with nobody waiting for it any
+        more. The response must not show what the next coordinator may not have (rule 21).
         """
         rests_on = entry.last_end_offset
         result = await self.ask(entry, machine, begin, refuse)
-        if result.error is not ErrorCode.NONE or not isinstance(machine, ConsumerGroup):
+        if result.error is not ErrorCode.NONE or not machine.mirrors_log:
             return result
         error = await self.committed_through(rests_on)
         return result if error is ErrorCode.NONE else refuse(error_of_append(error))
@@ -196,108 +222,3 @@ class GroupShard(Shard[Group]):
         super().tick(entry)
         if self.state is ShardState.ACTIVE and entry.deadline_ms is None:
             self.maybe_forget(entry)
-
-    def group_to_join(self, request: JoinRequest) -> tuple[GroupEntry, Group] | ErrorCode:
-        """The group that a member of the classic protocol wants to join, made if need be."""
-        if not self._has_room_for(request):
-            return ErrorCode.GROUP_MAX_SIZE_REACHED
-        entry = self.entries.get(request.group_id)
-        if entry is not None and isinstance(entry.machine, ClassicGroup):
-            return entry, entry.machine
-        if entry is None and request.member_id != UNKNOWN_MEMBER_ID:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        if entry is None:
-            new = self.context.factory.classic(request.group_id)
-            entry = self.add_if_room(new)
-            return ErrorCode.GROUP_MAX_SIZE_REACHED if entry is None else (entry, new)
-        group = entry.machine
-        assert isinstance(group, ConsumerGroup)  # there is no third type
-        downgraded = group.downgraded_for(request, self.clock.monotonic_ms())
-        if downgraded is None:
-            return entry, group
-        records = [*group.tombstones(), downgraded.record()]
-        if 0 < self.log.max_batch_bytes < batch_size_bytes(records):  # 0: this broker no longer has the partition
-            group.keep_type()
-            return entry, group
-        error = self._replace(entry, downgraded, records)
-        return (entry, downgraded) if error is ErrorCode.NONE else error
-
-    def _has_room_for(self, request: JoinRequest) -> bool:
-        """A member may always join again if it does not say more about itself than before."""
-        entry = self.entries.get(request.group_id)
-        before = 0 if entry is None else entry.machine.metadata_bytes_of(request.member_id, request.group_instance_id)
-        more = size_of(request.protocols) - before
-        return more <= 0 or self.context.metadata_bytes + more <= self.context.config.member_metadata_bytes_max
-
-    def _replace(self, entry: GroupEntry, successor: Group, records: Sequence[StateRecord]) -> ErrorCode:
-        """A group of one type gives way to one of the other, once its tombstones are in the log."""
-        outcome = ErrorCode.NONE
-
-        def appended(end_offset: Offset) -> None:
-            entry.last_end_offset = end_offset
-            before, entry.machine = entry.machine, successor
-            self.replaced(entry, before)
-
-        def done(error: ErrorCode, in_log: bool) -> None:
-            nonlocal outcome
-            outcome = ErrorCode.NONE if in_log else error
-
-        self.queue.now(Write(records, appended, done))
-        return error_of_append(outcome)
-
-    def consumer_group_to_ask(
-        self, request: ConsumerGroupHeartbeatRequest
-    ) -> tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]] | ConsumerGroupHeartbeatResult:
-        """The group that a member of KIP-848 speaks to, made if need be, and the records to write ahead of its own:
-        they delete the classic group that it takes the place of, and take over its members."""
-        entry = self.entries.get(request.group_id)
-        if entry is not None and isinstance(entry.machine, ConsumerGroup):
-            return entry, entry.machine, ()
-        refusal = check_request(request, self.context.config.consumer.assignors)
-        if refusal is not None:
-            return refusal
-        if request.member_epoch > JOIN_EPOCH and entry is not None:
-            # It was away while the group went back to the classic protocol. Unlike in Kafka, whose error makes clients
-            # give up, it joins again, and changes the type of the group.
-            message = f"Member {request.member_id} is not a member of group {request.group_id}."
-            return ConsumerGroupHeartbeatResult(ErrorCode.UNKNOWN_MEMBER_ID, message)
-        if request.member_epoch != JOIN_EPOCH:
-            what = "not found" if entry is None else "is not a consumer group"
-            return _no_consumer_group(f"Group {request.group_id} {what}.")
-        group = self.context.factory.consumer(request.group_id)
-        if entry is not None:
-            records = tuple(entry.machine.tombstones())
-            if isinstance(entry.machine, ClassicGroup) and entry.machine.state is not GroupState.EMPTY:
-                try:
-                    records += self._upgrade(entry.machine, group)
-                except NotUpgradableError as error:
-                    logger.info("group_not_upgraded group=%s reason=%s", request.group_id, error)
-                    return _no_consumer_group(
-                        f"Cannot upgrade classic group {request.group_id} to consumer group because {error}."
-                    )
-            return entry, group, records
-        entry = self.add_if_room(group)
-        if entry is None:
-            full = ErrorCode.GROUP_MAX_SIZE_REACHED
-            return ConsumerGroupHeartbeatResult(full, "This broker coordinates no more groups.")
-        return entry, group, ()
-
-    def _upgrade(self, classic: ClassicGroup, group: ConsumerGroup) -> tuple[StateRecord, ...]:
-        """Fills the new group with the members of the classic one. Returns the records that say so.
-
-        :raises NotUpgradableError: the group must stay a classic one.
-        """
-        config = self.context.config.consumer
-        if not config.migration_policy.allows_upgrade:
-            raise NotUpgradableError("online upgrade is disabled by group.consumer.migration.policy")
-        changes = upgrade(classic, self.context.factory.topics, config.max_size)
-        records = tuple(encoded(change) for change in changes)
-        if batch_size_bytes(records) > self.log.max_batch_bytes:
-            raise NotUpgradableError("its members do not fit into one record batch")
-        for change in changes:
-            group.replay(change.key, change.value)
-        return records
-
-
-def _no_consumer_group(message: str) -> ConsumerGroupHeartbeatResult:
-    return ConsumerGroupHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, message)

@@ -25,7 +25,7 @@ _SEQUENCE: Final = 0
 
 
 class TransactionOffsets:
-    """Works on a shard's state; see the module."""
+    """Writes the transactional offset commits and the transaction markers of one shard."""
 
     def __init__(self, shard: GroupShard) -> None:
         self._shard = shard

@@ -11,10 +11,10 @@ from uuid import UUID
 from klamm.broker.coordination.effects import Append, Effects, Reply, StateRecord, Ticket
 from klamm.broker.groups.consumer.codec import parse_key, parse_value
 from klamm.broker.groups.consumer.group import ConsumerGroup
-from klamm.broker.groups.consumer.records import TopicMetadata
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult
 from klamm.broker.groups.modern.heartbeat_pace import HeartbeatPace
+from klamm.broker.groups.modern.topics_view import TopicMetadata
 
 REBALANCE_TIMEOUT_MS = 10_000
 

@@ -110,6 +110,7 @@ class CoordinatorUnderTest:
         topics: dict[str, int] | None = None,
         log: ReplicatedStateLog | None = None,
         broker: int = 1,
+        new_coordinator: Callable[..., GroupCoordinator] = GroupCoordinator,
     ) -> None:
         self.clock = VirtualClock(loop)
         self.log = log or ReplicatedStateLog(brokers)
@@ -122,7 +123,7 @@ class CoordinatorUnderTest:
         self.create_error = ErrorCode.NONE
         self.news: Callable[[], Awaitable[None]] = self.metadata  # what the broker learns with an answer
         self.failures: list[Exception] = []
-        self.coordinator = GroupCoordinator(
+        self.coordinator = new_coordinator(
             broker_id=BrokerId(broker),
             config=config or GroupConfig(),
             logs=self.log.logs(broker),

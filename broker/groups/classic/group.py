@@ -46,6 +46,7 @@ from ..group_request import (
     SyncRequest,
     SyncResult,
 )
+from ..modern.topics_view import TopicsView
 from ..records import group_metadata_record, parse_group_metadata
 from .join import join
 from .members import Member, Members, member_of_record, size_of
@@ -58,7 +59,7 @@ _NO_MEMBERS: Final = (GroupState.EMPTY, GroupState.DEAD)
 
 
 class ClassicGroup:
-    """Implements `group.Group`.
+    """A group whose leader assigns the partitions. Implements `ClassicProtocolGroup`.
 
     `wall_ms` is read only for timestamps in records (rule 28). `new_member_id` makes a unique id that begins with the
     name that it is given.
@@ -194,6 +195,19 @@ class ClassicGroup:
         return never_had_members and self._rebalance.sessions.wake_ms is None
 
     @property
+    def mirrors_log(self) -> bool:
+        """Only complete generations are written; a rebalance is in memory alone."""
+        return False
+
+    @property
+    def is_replaceable(self) -> bool:
+        return self.state is GroupState.EMPTY
+
+    @property
+    def classic_protocol(self) -> ClassicGroup:
+        return self
+
+    @property
     def metadata_bytes(self) -> int:
         """The memory that the protocols of all members take, about."""
         return self._rebalance.members.metadata_bytes
@@ -206,6 +220,13 @@ class ClassicGroup:
         return size_of(members[member_id].protocols) if member_id in members else 0
 
     # --- the protocol ---
+
+    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
+        """The members watch the topics themselves, and join again if they must."""
+        return []
+
+    def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> None:
+        """No JoinGroup changes the type of a classic group."""
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
         """Replies with a JoinResult, at once or when the rebalance is complete."""
@@ -370,6 +391,20 @@ class ClassicGroup:
     def check_offset_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
         """Anybody may read the offsets of a group that exists."""
         return ErrorCode.GROUP_ID_NOT_FOUND if self.state is GroupState.DEAD else ErrorCode.NONE
+
+    def check_offset_delete(self) -> ErrorCode:
+        """NON_EMPTY_GROUP if the members are no consumers, as nobody knows which topics they read."""
+        if self.state is GroupState.DEAD:
+            return ErrorCode.GROUP_ID_NOT_FOUND
+        is_known = self.state is GroupState.EMPTY or self.protocol_type == CONSUMER_PROTOCOL_TYPE
+        return ErrorCode.NONE if is_known else ErrorCode.NON_EMPTY_GROUP
+
+    @property
+    def may_expire(self) -> bool:
+        """False while it is not settled, or cannot be known, which topics the members read."""
+        if self.state in _NO_MEMBERS:
+            return True
+        return self.state is GroupState.STABLE and self.protocol_type == CONSUMER_PROTOCOL_TYPE
 
     def is_subscribed_to(self, topic: str) -> bool:
         """True for every topic if the subscriptions of a consumer group cannot be read (KIP-496)."""

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from ....proto.identifiers import TopicId
 from ..group_request import Partitions
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import TopicMetadata, TopicsView
 from .current_assignment import reconcile
 from .member import ConsumerGroupMember
 from .records import (
@@ -34,7 +34,6 @@ from .records import (
     ConsumerGroupTargetAssignmentMemberValue,
     ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
-    TopicMetadata,
     record,
 )
 from .server_assignors import AssignorMember, ServerAssignor

@@ -21,6 +21,7 @@ from typing import Final
 from ....proto.identifiers import TopicId
 from ....proto.kafka_types import WireError, WireReader, WireWriter, tagged
 from ...coordination.effects import StateRecord
+from ..modern.topics_view import TopicMetadata
 from ..records import parse_topic_id, record_reader
 from .records import (
     Assignment,
@@ -43,7 +44,6 @@ from .records import (
     ConsumerGroupTargetAssignmentMetadataValue,
     ConsumerGroupValue,
     HeldPartitions,
-    TopicMetadata,
 )
 
 _VALUE_VERSION: Final = 0

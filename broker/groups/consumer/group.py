@@ -21,9 +21,11 @@ from typing import Any, Final
 
 from ....proto.errors import ErrorCode
 from ...coordination.append_errors import error_of_append
+from ...coordination.batches import batch_size_bytes
 from ...coordination.effects import Append, Effects, Reply, StateRecord, Ticket, Token
 from ..classic.group import ClassicGroup
 from ..classic.members import size_of
+from ..group import Replacement
 from ..group_config import GroupConfig
 from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
@@ -82,7 +84,10 @@ class _PendingAppend:
 
 
 class ConsumerGroup:
-    """Implements `group.Group`. `wall_ms` is read only for timestamps in records (rule 28)."""
+    """A group whose coordinator assigns the partitions. Implements `ClassicProtocolGroup`.
+
+    `wall_ms` is read only for timestamps in records (rule 28).
+    """
 
     def __init__(
         self,
@@ -145,6 +150,18 @@ class ConsumerGroup:
     def is_gone(self) -> bool:
         return not self._state.exists and not self._state.members and not self._pending
 
+    @property
+    def mirrors_log(self) -> bool:
+        return True
+
+    @property
+    def is_replaceable(self) -> bool:
+        return self.state is GroupState.EMPTY
+
+    @property
+    def classic_protocol(self) -> ConsumerGroup:
+        return self
+
     # --- the log ---
 
     def replay(self, key: ConsumerGroupKey, value: ConsumerGroupValue | None, written_ms: int = -1) -> None:
@@ -176,7 +193,7 @@ class ConsumerGroup:
         self._succession.forget_all_but(self._state.members)
         self._deadlines.postpone(self._deadlines.overdue(now_ms), now_ms)  # fencing them would fail as well
         if pending.successor is not None and error in _TOO_LARGE:
-            self.keep_type()
+            self._keep_type()
         told = error_of_append(error)
         return [Reply(ticket, failed(told)) for ticket, _, failed in pending.waiting]
 
@@ -385,6 +402,17 @@ class ConsumerGroup:
 
     # --- members of the classic protocol ---
 
+    def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> Replacement | None:
+        """The classic group to join instead, if there is one and its records fit into a batch."""
+        classic = self.downgraded_for(request, now_ms)
+        if classic is None:
+            return None
+        records = [*self.tombstones(), classic.record()]
+        if 0 < max_batch_bytes < batch_size_bytes(records):  # 0: this broker no longer has the partition
+            self._keep_type()
+            return None
+        return Replacement(classic, records)
+
     def downgraded_for(self, request: JoinRequest, now_ms: int) -> ClassicGroup | None:
         """The classic group to join instead, if this one is empty, or if its last member of KIP-848 comes back with the
         classic protocol."""
@@ -392,7 +420,7 @@ class ConsumerGroup:
             return self._downgrade().without_members(self.offsets_expire_since_ms)
         return None if self._is_too_large_to_downgrade else self._downgrade().for_static_member(request, now_ms)
 
-    def keep_type(self) -> None:
+    def _keep_type(self) -> None:
         """The records that make it a classic group do not fit into one batch, so its members stay here."""
         logger.warning("group_not_downgraded group=%s members=%d reason=size", self.group_id, len(self._state.members))
         self._is_too_large_to_downgrade = True
@@ -476,6 +504,14 @@ class ConsumerGroup:
             return ErrorCode.NONE
         return ErrorCode.ILLEGAL_GENERATION if member.uses_classic_protocol else ErrorCode.STALE_MEMBER_EPOCH
 
+    def check_offset_delete(self) -> ErrorCode:
+        return ErrorCode.NONE
+
+    @property
+    def may_expire(self) -> bool:
+        """The coordinator always knows which topics the members read."""
+        return True
+
     def is_subscribed_to(self, topic: str) -> bool:
         if self._subscribed is None:
             self._subscribed = self._change().subscribed_topics()
@@ -497,8 +533,7 @@ class ConsumerGroup:
         return ListedGroup(self.group_id, CONSUMER_PROTOCOL_TYPE, self.state, GroupType.CONSUMER)
 
     def described(self) -> DescribedGroup:
-        message = f"Group {self.group_id} is not a classic group."
-        return DescribedGroup(self.group_id, ErrorCode.GROUP_ID_NOT_FOUND, message, type=GroupType.CONSUMER)
+        return DescribedGroup.not_classic(self.group_id, self.type)
 
     def described_consumer_group(self) -> DescribedConsumerGroup:
         state = self._state

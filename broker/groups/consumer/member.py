@@ -58,6 +58,13 @@ class ConsumerGroupMember:
     classic: ClassicMemberMetadata | None = None
 
     @property
+    def revocation_timeout_ms(self) -> int | None:
+        """None if it has nothing to revoke, or is away. For classic members see `classic_deadlines.py`."""
+        must_revoke = self.state is MemberState.UNREVOKED_PARTITIONS
+        is_timed = must_revoke and not self.uses_classic_protocol and not self.has_left_for_a_while
+        return self.rebalance_timeout_ms if is_timed else None
+
+    @property
     def uses_classic_protocol(self) -> bool:
         return self.classic is not None
 

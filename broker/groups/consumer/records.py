@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ....proto.identifiers import TopicId
+from ..modern.topics_view import TopicMetadata
 
 Assignment = Mapping[TopicId, frozenset[int]]
 """Partitions by topic id. It has no empty sets, and is never changed."""
@@ -78,15 +79,6 @@ ConsumerGroupKey = (
 @dataclass(frozen=True, slots=True)
 class ConsumerGroupMetadataValue:
     epoch: int
-
-
-@dataclass(frozen=True, slots=True)
-class TopicMetadata:
-    """A subscribed topic. If it changes, the group gets a new epoch."""
-
-    topic_id: TopicId
-    name: str
-    partition_count: int
 
 
 @dataclass(frozen=True, slots=True)

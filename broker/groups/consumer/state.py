@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from ....proto.identifiers import TopicId
 from ..group_request import GroupState
+from ..modern.topics_view import TopicMetadata
 from .classic_census import ClassicCensus
 from .member import ConsumerGroupMember
 from .records import (
@@ -32,7 +33,6 @@ from .records import (
     ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
     ConsumerGroupValue,
-    TopicMetadata,
     record,
 )
 

@@ -1,4 +1,4 @@
-"""The deadlines of a consumer group's members: the end of the session, and of the time to revoke partitions. Pure.
+"""The deadlines of a group's members: the end of the session, and of the time to revoke partitions. Pure.
 
 They are not in the log: a coordinator that loads a group gives every member a whole time-out again. Times are the
 clock's monotonic time in ms.
@@ -7,12 +7,21 @@ clock's monotonic time in ms.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
-
-from ..consumer.member import ConsumerGroupMember, MemberState
+from typing import Final, Protocol
 
 FENCING_RETRY_MS: Final = 500
 """After this time a member is overdue again if the record that fences it could not be written, as in Kafka."""
+
+
+class TimedMember(Protocol):
+    """What the deadlines need to know about a member of any kind of group."""
+
+    @property
+    def member_epoch(self) -> int: ...
+
+    @property
+    def revocation_timeout_ms(self) -> int | None:
+        """How long the member may take to give up what it must revoke in this epoch; None: it has no such deadline."""
 
 
 class MemberDeadlines:
@@ -28,7 +37,7 @@ class MemberDeadlines:
         """May be too early, never too late."""
         return self._next
 
-    def set(self, member_id: str, member: ConsumerGroupMember | None, session_ms: int, now_ms: int) -> None:
+    def set(self, member_id: str, member: TimedMember | None, session_ms: int, now_ms: int) -> None:
         """To be called after each record of the member. None: the member was removed.
 
         A record is no sign of life, as the heartbeat of another member may have caused it.
@@ -39,11 +48,11 @@ class MemberDeadlines:
             return
         if member_id not in self._session_ends:
             self.extend_session(member_id, session_ms, now_ms)
-        waits_to_revoke = member.state is MemberState.UNREVOKED_PARTITIONS and not member.uses_classic_protocol
-        if not waits_to_revoke or member.has_left_for_a_while:
+        timeout_ms = member.revocation_timeout_ms
+        if timeout_ms is None:
             self._must_revoke_by.pop(member_id, None)
         elif self._must_revoke_by.get(member_id, (0, None))[1] != member.member_epoch:
-            end_ms = now_ms + max(0, member.rebalance_timeout_ms)
+            end_ms = now_ms + max(0, timeout_ms)
             self._must_revoke_by[member_id] = (end_ms, member.member_epoch)
             self._expect(end_ms)
 

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Protocol
 
 from ....cluster.image import MetadataImage
 from ....proto.identifiers import TopicId
-from ..consumer.records import TopicMetadata
+
+
+@dataclass(frozen=True, slots=True)
+class TopicMetadata:
+    """A subscribed topic. If it changes, the group gets a new epoch."""
+
+    topic_id: TopicId
+    name: str
+    partition_count: int
 
 
 class TopicsView(Protocol):

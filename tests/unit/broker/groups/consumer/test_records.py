@@ -24,8 +24,8 @@ from klamm.broker.groups.consumer.records import (
     ConsumerGroupTargetAssignmentMemberValue,
     ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
-    TopicMetadata,
 )
+from klamm.broker.groups.modern.topics_view import TopicMetadata
 from klamm.proto.kafka_types import WireError
 
 ID = UUID("00112233-4455-6677-8899-aabbccddeeff")

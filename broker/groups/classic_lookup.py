@@ -1,0 +1,56 @@
+"""Finds or creates the group for a request of the classic protocol, as Kafka's `GroupMetadataManager` does."""
+
+from __future__ import annotations
+
+from ...proto.errors import ErrorCode
+from .classic.members import size_of
+from .group import ClassicProtocolGroup, Replacement
+from .group_request import UNKNOWN_MEMBER_ID, JoinRequest
+from .shard import GroupEntry, GroupShard
+
+Found = tuple[GroupEntry, ClassicProtocolGroup]
+
+
+def group_of_member(shard: GroupShard, group_id: str) -> Found | None:
+    """For SyncGroup, Heartbeat and LeaveGroup. None if the group is missing, or does not serve the classic protocol."""
+    entry = shard.entries.get(group_id)
+    if entry is None or (group := entry.machine.classic_protocol) is None:
+        return None
+    return entry, group
+
+
+def group_to_join(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
+    """For JoinGroup: the group, which may have been created or have changed its type for this request."""
+    found = group_of_member(shard, request.group_id)
+    if not _has_room_for(shard, request, None if found is None else found[1]):
+        return ErrorCode.GROUP_MAX_SIZE_REACHED
+    if found is None:
+        return _new_group(shard, request)
+    entry, group = found
+    replacement = group.replacement_for(request, shard.log.max_batch_bytes, shard.clock.monotonic_ms())
+    return found if replacement is None else _replace(shard, entry, replacement)
+
+
+def _has_room_for(shard: GroupShard, request: JoinRequest, group: ClassicProtocolGroup | None) -> bool:
+    """A member may always join again if its metadata are no larger than before."""
+    before = 0 if group is None else group.metadata_bytes_of(request.member_id, request.group_instance_id)
+    more = size_of(request.protocols) - before
+    return more <= 0 or shard.context.metadata_bytes + more <= shard.context.config.member_metadata_bytes_max
+
+
+def _new_group(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
+    entry = shard.entries.get(request.group_id)
+    if entry is not None and not entry.machine.is_replaceable:
+        return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+    if request.member_id != UNKNOWN_MEMBER_ID:
+        return ErrorCode.UNKNOWN_MEMBER_ID
+    group = shard.context.factory.classic(request.group_id)
+    if entry is not None:
+        return _replace(shard, entry, Replacement(group, [*entry.machine.tombstones(), group.record()]))
+    entry = shard.add_if_room(group)
+    return ErrorCode.GROUP_MAX_SIZE_REACHED if entry is None else (entry, group)
+
+
+def _replace(shard: GroupShard, entry: GroupEntry, replacement: Replacement) -> Found | ErrorCode:
+    error = shard.replace(entry, replacement)
+    return (entry, replacement.group) if error is ErrorCode.NONE else error

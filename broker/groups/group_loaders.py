@@ -1,0 +1,77 @@
+"""One `GroupLoader` for each kind of group, and the list of them all."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from ...proto.kafka_types import WireError
+from ..coordination.replay import LogRecord
+from .consumer import codec as consumer_codec
+from .consumer.group import ConsumerGroup
+from .group import Group, GroupLoader
+from .group_factory import GroupFactory
+from .records import GroupMetadataKey, parse_key
+
+logger = logging.getLogger(__name__)
+
+NewGroupLoader = Callable[[GroupFactory, str], GroupLoader]
+"""Makes a loader. The second argument is the name of the partition, for log lines."""
+
+
+class ClassicGroupLoader:
+    """Keeps the last generation of each classic group, and parses it at the end."""
+
+    def __init__(self, factory: GroupFactory, partition: str) -> None:
+        self._factory = factory
+        self._partition = partition
+        self._values: dict[str, bytes] = {}
+
+    def replay(self, record: LogRecord) -> bool:
+        key = parse_key(record.key)
+        if not isinstance(key, GroupMetadataKey):
+            return False
+        self._values.pop(key.group, None)
+        if record.value is not None:
+            self._values[key.group] = record.value
+        return True
+
+    def groups(self) -> Iterator[Group]:
+        """Each group is made when it is taken, because the sessions of its members begin then."""
+        for group_id, value in self._values.items():
+            try:
+                yield self._factory.classic_from_record(group_id, value)
+            except WireError as error:
+                logger.warning("group_skipped partition=%s group=%s reason=%s", self._partition, group_id, error)
+
+
+class ConsumerGroupLoader:
+    """Replays the records of consumer groups (KIP-848) one by one."""
+
+    def __init__(self, factory: GroupFactory, partition: str) -> None:
+        self._factory = factory
+        self._groups: dict[str, ConsumerGroup] = {}
+
+    def replay(self, record: LogRecord) -> bool:
+        key = consumer_codec.parse_key(record.key)
+        if key is None:
+            return False
+        value = None if record.value is None else consumer_codec.parse_value(key, record.value)
+        if value is None and record.value is not None:
+            return False
+        group = self._groups.get(key.group_id)
+        if group is None:
+            if value is None:
+                return True  # there is nothing to remove
+            group = self._groups[key.group_id] = self._factory.consumer(key.group_id)
+        # Compaction may put other records of the group before the one that says that it exists.
+        group.replay(key, value, record.written_ms)
+        return True
+
+    def groups(self) -> Iterator[Group]:
+        return (group for group in self._groups.values() if not group.is_gone)
+
+
+GROUP_LOADERS: Final[tuple[NewGroupLoader, ...]] = (ConsumerGroupLoader, ClassicGroupLoader)
+"""No coordinator leaves two groups with one id in a log. If there are two all the same, the first loader's counts."""
