@@ -39,6 +39,7 @@ from ..security import Security
 from ..structs import BrokerAddress
 from .login import ClientLogin, LoggedInStub
 from .loop_thread import FORK_ADVICE
+from .poller_errors import ignore_harmless_poller_errors
 
 Response = TypeVar("Response")
 
@@ -99,6 +100,7 @@ class Channels:
         found = self._channels.get(address)
         if found is None:
             _first_pid = os.getpid()
+            ignore_harmless_poller_errors(asyncio.get_running_loop())
             user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
             channel = client_channel(str(address), user_agent, certificates=self._certificates)
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]

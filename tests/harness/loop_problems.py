@@ -1,10 +1,12 @@
-"""Collects what an event loop complains about."""
+"""Collects the errors that an event loop reports."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from typing import Any
+
+from klamm.client.network.poller_errors import is_harmless_poller_error
 
 
 def noted_in(problems: list[dict[str, Any]]) -> Callable[[asyncio.AbstractEventLoop, dict[str, Any]], None]:
@@ -15,7 +17,7 @@ def noted_in(problems: list[dict[str, Any]]) -> Callable[[asyncio.AbstractEventL
     """
 
     def note(_: asyncio.AbstractEventLoop, problem: dict[str, Any]) -> None:
-        if str(problem.get("exception")) != "Event loop is closed":
+        if not is_harmless_poller_error(problem.get("exception")):
             problems.append(problem)
 
     return note
