@@ -31,12 +31,13 @@ from ..cluster.settings.node_config import (
 )
 from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
 from ..cluster.settings.security_keys import AUTHORIZATION_KEYS, authorization
+from ..cluster.settings.setting import build, keys_of
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId, worker_ids
 from ..proto.transport.node_identity import NodeRole
 from ..proto.transport.node_network import NodeNetwork
-from .groups.group_config import GROUP_KEYS, GroupConfig
+from .groups.group_config import GroupConfig
 from .listeners import (
     CONNECTION_RATE_MAX,
     DEFAULT_LISTENERS,
@@ -54,8 +55,8 @@ from .listeners import (
     open_door_remarks,
     read_listeners,
 )
-from .log.compaction.cleaner_config import CLEANER_KEYS, LogCleanerConfig
-from .transactions.config import TRANSACTION_KEYS, TransactionConfig
+from .log.compaction.cleaner_config import LogCleanerConfig
+from .transactions.config import TransactionConfig
 from .workers.settings import NUM_WORKERS, check_ports, check_workers, moved, moved_listeners, worker_folder
 
 LEADER_SELECTOR: Final = "org.apache.kafka.common.replica.LeaderSelector"
@@ -244,9 +245,9 @@ STATIC_TOPIC_DEFAULTS: Final = frozenset(key.broker_synonym for key in TOPIC_CON
 BROKER_DEFINITION: Final = ConfigDefinition(
     (
         *_KEYS,
-        *GROUP_KEYS,
-        *TRANSACTION_KEYS,
-        *CLEANER_KEYS,
+        *keys_of(GroupConfig),
+        *keys_of(TransactionConfig),
+        *keys_of(LogCleanerConfig),
         *NODE_NETWORK_KEYS,
         *AUTHORIZATION_KEYS,
         *SECURITY_KEYS,
@@ -393,7 +394,7 @@ class BrokerConfig:
             rack_aware_fetch=values[REPLICA_SELECTOR] == RACK_AWARE_SELECTOR,
             groups=groups,
             transactions=transactions,
-            log_cleaner=LogCleanerConfig.from_values(values),
+            log_cleaner=build(LogCleanerConfig, values),
             authorization=authorization(values),
             monitoring=MonitoringConfig.from_values(values),
             topic_defaults=topic_defaults,

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from klamm.broker.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
-from klamm.broker.groups.group_config import GROUP_KEYS
-from klamm.broker.log.compaction.cleaner_config import CLEANER_KEYS
+from klamm.broker.groups.group_config import GroupConfig
+from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.cluster.settings.node_config import REQUIRED, Address, NodeConfigKey
+from klamm.cluster.settings.setting import keys_of
 from klamm.cluster.topic_config import _FIXED, CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
 
@@ -62,18 +63,18 @@ def _table(keys: Iterable[NodeConfigKey[Any]]) -> str:
 
 def brokers() -> str:
     """The settings of brokers, without those of groups, compaction and topics."""
-    others = STATIC_TOPIC_DEFAULTS | {key.name for key in (*GROUP_KEYS, *CLEANER_KEYS)}
+    others = STATIC_TOPIC_DEFAULTS | {key.name for key in (*keys_of(GroupConfig), *keys_of(LogCleanerConfig))}
     return _table(key for key in BROKER_DEFINITION.keys.values() if key.name not in others)
 
 
 def groups() -> str:
     """The settings of the group coordinator."""
-    return _table(GROUP_KEYS)
+    return _table(keys_of(GroupConfig))
 
 
 def compaction() -> str:
     """The settings of the log cleaner."""
-    return _table(CLEANER_KEYS)
+    return _table(keys_of(LogCleanerConfig))
 
 
 def controllers() -> str:

@@ -13,12 +13,13 @@ Four defaults differ from Kafka's:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Final
+from typing import Final
 
-from ...cluster.settings.node_config import ConfigValues, NodeConfigKey, parse_int
+from ...cluster.settings.node_config import ConfigValues, parse_int
+from ...cluster.settings.setting import build, key_of, section, setting, view
 from ...proto.errors import KafkaConfigurationError
 
 UNIFORM_ASSIGNOR: Final = "uniform"
@@ -52,7 +53,7 @@ class MigrationPolicy(StrEnum):
         return self in (MigrationPolicy.BIDIRECTIONAL, MigrationPolicy.DOWNGRADE)
 
 
-def _milliseconds(minimum: int = 1) -> Any:
+def _milliseconds(minimum: int = 1) -> Callable[[str], int]:
     return parse_int(minimum=minimum, maximum=_INT_MAX)
 
 
@@ -76,252 +77,179 @@ def _parse_migration_policy(text: str) -> MigrationPolicy:
         raise ValueError(f"must be one of {', '.join(policy.value for policy in MigrationPolicy)}") from None
 
 
-_MIN_SESSION = NodeConfigKey(
-    "group.min.session.timeout.ms",
-    _milliseconds(),
-    6_000,
-    "The shortest session timeout that a consumer of a classic group may ask for.",
-)
-_MAX_SESSION = NodeConfigKey(
-    "group.max.session.timeout.ms",
-    _milliseconds(),
-    1_800_000,
-    "The longest session timeout that a consumer of a classic group may ask for.",
-)
-_INITIAL_DELAY = NodeConfigKey(
-    "group.initial.rebalance.delay.ms",
-    _milliseconds(0),
-    0,
-    "How long the first rebalance of an empty classic group waits for more members to join.",
-)
-_MAX_SIZE = NodeConfigKey(
-    "group.max.size",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    10_000,
-    "The largest number of members in a classic group. Further consumers are refused.",
-)
-_MAX_GROUPS = NodeConfigKey(
-    "group.coordinator.max.groups",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    100_000,
-    "The largest number of groups that one broker coordinates. Further groups are refused.",
-)
-_CONSUMER_SESSION = NodeConfigKey(
-    "group.consumer.session.timeout.ms",
-    _milliseconds(),
-    45_000,
-    "A member of a consumer group (KIP-848) that sends no heartbeat for this long is removed from the group.",
-)
-_CONSUMER_MIN_SESSION = NodeConfigKey(
-    "group.consumer.min.session.timeout.ms",
-    _milliseconds(),
-    45_000,
-    "The lowest value allowed for `group.consumer.session.timeout.ms`.",
-)
-_CONSUMER_MAX_SESSION = NodeConfigKey(
-    "group.consumer.max.session.timeout.ms",
-    _milliseconds(),
-    60_000,
-    "The highest value allowed for `group.consumer.session.timeout.ms`.",
-)
-_CONSUMER_HEARTBEAT = NodeConfigKey(
-    "group.consumer.heartbeat.interval.ms",
-    _milliseconds(),
-    5_000,
-    "The heartbeat interval for members of consumer groups (KIP-848). The coordinator sends it to them. While a group "
-    "changes, and for some time afterwards, it asks for shorter intervals, so that partitions move quickly.",
-)
-_CONSUMER_MIN_HEARTBEAT = NodeConfigKey(
-    "group.consumer.min.heartbeat.interval.ms",
-    _milliseconds(),
-    5_000,
-    "The lowest value allowed for `group.consumer.heartbeat.interval.ms`.",
-)
-_CONSUMER_MAX_HEARTBEAT = NodeConfigKey(
-    "group.consumer.max.heartbeat.interval.ms",
-    _milliseconds(),
-    15_000,
-    "The highest value allowed for `group.consumer.heartbeat.interval.ms`.",
-)
-_CONSUMER_MAX_SIZE = NodeConfigKey(
-    "group.consumer.max.size",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    10_000,
-    "The largest number of members in a consumer group (KIP-848). Further consumers are refused.",
-)
-_CONSUMER_ASSIGNORS: NodeConfigKey[tuple[str, ...]] = NodeConfigKey(
-    "group.consumer.assignors",
-    _parse_assignors,
-    (UNIFORM_ASSIGNOR, RANGE_ASSIGNOR),
-    "The assignors that consumer groups (KIP-848) may use, as a comma-separated list. The first one is the default.",
-)
-_CONSUMER_MIGRATION = NodeConfigKey(
-    "group.consumer.migration.policy",
-    _parse_migration_policy,
-    MigrationPolicy.BIDIRECTIONAL,
-    "Whether a group with members may change from the classic protocol to that of KIP-848 (`upgrade`), back "
-    "(`downgrade`), both (`bidirectional`) or neither (`disabled`).",
-)
-_METADATA_MAX = NodeConfigKey(
-    "offset.metadata.max.bytes",
-    parse_int(minimum=0, maximum=_INT_MAX),
-    4_096,
-    "The largest size of the metadata that a client may commit together with an offset.",
-)
-_RETENTION_MINUTES = NodeConfigKey(
-    "offsets.retention.minutes",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    10_080,
-    "How long committed offsets are kept after their group has lost its last member, or, in a group without members, "
-    "after the commit.",
-)
-_CHECK_INTERVAL = NodeConfigKey(
-    "offsets.retention.check.interval.ms",
-    parse_int(minimum=1),
-    600_000,
-    "How often the coordinator checks for expired offsets.",
-)
-_COMMIT_TIMEOUT = NodeConfigKey(
-    "offsets.commit.timeout.ms",
-    _milliseconds(),
-    5_000,
-    "How long an offset commit waits for the in-sync replicas. After that the client gets a timeout error.",
-)
-_TOPIC_PARTITIONS = NodeConfigKey(
-    "offsets.topic.num.partitions",
-    parse_int(minimum=1, maximum=10_000),
-    50,
-    "The number of partitions of __consumer_offsets. It takes effect when the topic is created.",
-)
-_TOPIC_REPLICATION: NodeConfigKey[int | None] = NodeConfigKey(
-    "offsets.topic.replication.factor",
-    parse_int(minimum=1, maximum=1_000),
-    None,
-    "The replication factor of __consumer_offsets. It takes effect when the topic is created. Default: 3, or the "
-    "number of brokers if there are fewer.",
-)
-_TOPIC_SEGMENT_BYTES = NodeConfigKey(
-    "offsets.topic.segment.bytes",
-    parse_int(minimum=14, maximum=_INT_MAX),
-    8 * 1024 * 1024,
-    "The segment size of __consumer_offsets. Smaller segments are compacted sooner, so that the log loads faster. It "
-    "takes effect when the topic is created.",
-)
-_LOAD_BUFFER = NodeConfigKey(
-    "offsets.load.buffer.size",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    256 * 1024,
-    "How much a coordinator reads at a time when it loads a partition of __consumer_offsets. Other requests wait "
-    "during each read.",
-)
-
-GROUP_KEYS: Final[tuple[NodeConfigKey[Any], ...]] = (
-    _MIN_SESSION,
-    _MAX_SESSION,
-    _INITIAL_DELAY,
-    _MAX_SIZE,
-    _MAX_GROUPS,
-    _CONSUMER_SESSION,
-    _CONSUMER_MIN_SESSION,
-    _CONSUMER_MAX_SESSION,
-    _CONSUMER_HEARTBEAT,
-    _CONSUMER_MIN_HEARTBEAT,
-    _CONSUMER_MAX_HEARTBEAT,
-    _CONSUMER_MAX_SIZE,
-    _CONSUMER_ASSIGNORS,
-    _CONSUMER_MIGRATION,
-    _METADATA_MAX,
-    _RETENTION_MINUTES,
-    _CHECK_INTERVAL,
-    _COMMIT_TIMEOUT,
-    _TOPIC_PARTITIONS,
-    _TOPIC_REPLICATION,
-    _TOPIC_SEGMENT_BYTES,
-    _LOAD_BUFFER,
-)
-"""All of them, for the `ConfigDefinition` of the broker."""
-
-
-def _check_bounds(values: ConfigValues) -> None:
-    for key, least, most in (
-        (_CONSUMER_SESSION, _CONSUMER_MIN_SESSION, _CONSUMER_MAX_SESSION),
-        (_CONSUMER_HEARTBEAT, _CONSUMER_MIN_HEARTBEAT, _CONSUMER_MAX_HEARTBEAT),
-        (_MIN_SESSION, _MIN_SESSION, _MAX_SESSION),
-    ):
-        if not values[least] <= values[key] <= values[most]:
-            raise KafkaConfigurationError(
-                f"{key.name}={values[key]}: must be between {least.name}={values[least]} and {most.name}={values[most]}"
-            )
-    if values[_CONSUMER_HEARTBEAT] >= values[_CONSUMER_SESSION]:
-        raise KafkaConfigurationError(
-            f"{_CONSUMER_HEARTBEAT.name}={values[_CONSUMER_HEARTBEAT]}: must be less than "
-            f"{_CONSUMER_SESSION.name}={values[_CONSUMER_SESSION]}"
-        )
-
-
 @dataclass(frozen=True, slots=True)
 class ConsumerGroupConfig:
     """The settings of KIP-848 consumer groups (`group.consumer.*`)."""
 
-    session_timeout_ms: int = 45_000
-    min_session_timeout_ms: int = 45_000
-    max_session_timeout_ms: int = 60_000
-    heartbeat_interval_ms: int = 5_000
-    min_heartbeat_interval_ms: int = 5_000
-    max_heartbeat_interval_ms: int = 15_000
-    max_size: int = 10_000
-    assignors: tuple[str, ...] = (UNIFORM_ASSIGNOR, RANGE_ASSIGNOR)
-    migration_policy: MigrationPolicy = MigrationPolicy.BIDIRECTIONAL
+    session_timeout_ms: int = setting(
+        "group.consumer.session.timeout.ms",
+        45_000,
+        _milliseconds(),
+        "A member of a consumer group (KIP-848) that sends no heartbeat for this long is removed from the group.",
+    )
+    min_session_timeout_ms: int = setting(
+        "group.consumer.min.session.timeout.ms",
+        45_000,
+        _milliseconds(),
+        "The lowest value allowed for `group.consumer.session.timeout.ms`.",
+    )
+    max_session_timeout_ms: int = setting(
+        "group.consumer.max.session.timeout.ms",
+        60_000,
+        _milliseconds(),
+        "The highest value allowed for `group.consumer.session.timeout.ms`.",
+    )
+    heartbeat_interval_ms: int = setting(
+        "group.consumer.heartbeat.interval.ms",
+        5_000,
+        _milliseconds(),
+        "The heartbeat interval for members of consumer groups (KIP-848). The coordinator sends it to them. While a "
+        "group changes, and for some time afterwards, it asks for shorter intervals, so that partitions move quickly.",
+    )
+    min_heartbeat_interval_ms: int = setting(
+        "group.consumer.min.heartbeat.interval.ms",
+        5_000,
+        _milliseconds(),
+        "The lowest value allowed for `group.consumer.heartbeat.interval.ms`.",
+    )
+    max_heartbeat_interval_ms: int = setting(
+        "group.consumer.max.heartbeat.interval.ms",
+        15_000,
+        _milliseconds(),
+        "The highest value allowed for `group.consumer.heartbeat.interval.ms`.",
+    )
+    max_size: int = setting(
+        "group.consumer.max.size",
+        10_000,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "The largest number of members in a consumer group (KIP-848). Further consumers are refused.",
+    )
+    assignors: tuple[str, ...] = setting(
+        "group.consumer.assignors",
+        (UNIFORM_ASSIGNOR, RANGE_ASSIGNOR),
+        _parse_assignors,
+        "The assignors that consumer groups (KIP-848) may use, as a comma-separated list. The first one is the "
+        "default.",
+    )
+    migration_policy: MigrationPolicy = setting(
+        "group.consumer.migration.policy",
+        MigrationPolicy.BIDIRECTIONAL,
+        _parse_migration_policy,
+        "Whether a group with members may change from the classic protocol to that of KIP-848 (`upgrade`), back "
+        "(`downgrade`), both (`bidirectional`) or neither (`disabled`).",
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class GroupConfig:
-    """The settings of all groups. The keys above describe them."""
+    """The settings of all groups."""
 
-    min_session_timeout_ms: int = 6_000
-    max_session_timeout_ms: int = 1_800_000
-    initial_rebalance_delay_ms: int = 0
+    min_session_timeout_ms: int = setting(
+        "group.min.session.timeout.ms",
+        6_000,
+        _milliseconds(),
+        "The shortest session timeout that a consumer of a classic group may ask for.",
+    )
+    max_session_timeout_ms: int = setting(
+        "group.max.session.timeout.ms",
+        1_800_000,
+        _milliseconds(),
+        "The longest session timeout that a consumer of a classic group may ask for.",
+    )
+    initial_rebalance_delay_ms: int = setting(
+        "group.initial.rebalance.delay.ms",
+        0,
+        _milliseconds(0),
+        "How long the first rebalance of an empty classic group waits for more members to join.",
+    )
     new_member_join_timeout_ms: int = 300_000  # no key, as in Kafka: for a new member id (KIP-394)
-    max_size: int = 10_000
-    max_groups: int = 100_000
+    max_size: int = setting(
+        "group.max.size",
+        10_000,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "The largest number of members in a classic group. Further consumers are refused.",
+    )
+    max_groups: int = setting(
+        "group.coordinator.max.groups",
+        100_000,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "The largest number of groups that one broker coordinates. Further groups are refused.",
+    )
     member_metadata_bytes_max: int = 256 * 1024 * 1024  # no key: of all classic members of a broker
-    consumer: ConsumerGroupConfig = field(default_factory=ConsumerGroupConfig)
-    offset_metadata_max_bytes: int = 4_096
-    offsets_retention_ms: int = 10_080 * _MINUTE_MS
-    offsets_retention_check_interval_ms: int = 600_000
-    offsets_commit_timeout_ms: int = 5_000
-    offsets_topic_num_partitions: int = 50
-    offsets_topic_replication_factor: int | None = None  # None: 3, or as many as there are brokers
-    offsets_topic_segment_bytes: int = 8 * 1024 * 1024
-    offsets_load_buffer_size: int = 256 * 1024
+    consumer: ConsumerGroupConfig = section(ConsumerGroupConfig)
+    offset_metadata_max_bytes: int = setting(
+        "offset.metadata.max.bytes",
+        4_096,
+        parse_int(minimum=0, maximum=_INT_MAX),
+        "The largest size of the metadata that a client may commit together with an offset.",
+    )
+    offsets_retention_ms: int = setting(
+        "offsets.retention.minutes",
+        10_080,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "How long committed offsets are kept after their group has lost its last member, or, in a group without "
+        "members, after the commit.",
+        convert=lambda minutes: minutes * _MINUTE_MS,
+    )
+    offsets_retention_check_interval_ms: int = setting(
+        "offsets.retention.check.interval.ms",
+        600_000,
+        parse_int(minimum=1),
+        "How often the coordinator checks for expired offsets.",
+    )
+    offsets_commit_timeout_ms: int = setting(
+        "offsets.commit.timeout.ms",
+        5_000,
+        _milliseconds(),
+        "How long an offset commit waits for the in-sync replicas. After that the client gets a timeout error.",
+    )
+    offsets_topic_num_partitions: int = setting(
+        "offsets.topic.num.partitions",
+        50,
+        parse_int(minimum=1, maximum=10_000),
+        "The number of partitions of __consumer_offsets. It takes effect when the topic is created.",
+    )
+    offsets_topic_replication_factor: int | None = setting(
+        "offsets.topic.replication.factor",
+        None,
+        parse_int(minimum=1, maximum=1_000),
+        "The replication factor of __consumer_offsets. It takes effect when the topic is created. Default: 3, or the "
+        "number of brokers if there are fewer.",
+    )
+    offsets_topic_segment_bytes: int = setting(
+        "offsets.topic.segment.bytes",
+        8 * 1024 * 1024,
+        parse_int(minimum=14, maximum=_INT_MAX),
+        "The segment size of __consumer_offsets. Smaller segments are compacted sooner, so that the log loads "
+        "faster. It takes effect when the topic is created.",
+    )
+    offsets_load_buffer_size: int = setting(
+        "offsets.load.buffer.size",
+        256 * 1024,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "How much a coordinator reads at a time when it loads a partition of __consumer_offsets. Other requests wait "
+        "during each read.",
+    )
 
     @classmethod
     def from_values(cls, values: ConfigValues) -> GroupConfig:
-        """Reads values of `GROUP_KEYS`. :raises KafkaConfigurationError: they contradict one another."""
-        _check_bounds(values)
-        return cls(
-            min_session_timeout_ms=values[_MIN_SESSION],
-            max_session_timeout_ms=values[_MAX_SESSION],
-            initial_rebalance_delay_ms=values[_INITIAL_DELAY],
-            max_size=values[_MAX_SIZE],
-            max_groups=values[_MAX_GROUPS],
-            consumer=ConsumerGroupConfig(
-                session_timeout_ms=values[_CONSUMER_SESSION],
-                min_session_timeout_ms=values[_CONSUMER_MIN_SESSION],
-                max_session_timeout_ms=values[_CONSUMER_MAX_SESSION],
-                heartbeat_interval_ms=values[_CONSUMER_HEARTBEAT],
-                min_heartbeat_interval_ms=values[_CONSUMER_MIN_HEARTBEAT],
-                max_heartbeat_interval_ms=values[_CONSUMER_MAX_HEARTBEAT],
-                max_size=values[_CONSUMER_MAX_SIZE],
-                assignors=values[_CONSUMER_ASSIGNORS],
-                migration_policy=values[_CONSUMER_MIGRATION],
-            ),
-            offset_metadata_max_bytes=values[_METADATA_MAX],
-            offsets_retention_ms=values[_RETENTION_MINUTES] * _MINUTE_MS,
-            offsets_retention_check_interval_ms=values[_CHECK_INTERVAL],
-            offsets_commit_timeout_ms=values[_COMMIT_TIMEOUT],
-            offsets_topic_num_partitions=values[_TOPIC_PARTITIONS],
-            offsets_topic_replication_factor=values[_TOPIC_REPLICATION],
-            offsets_topic_segment_bytes=values[_TOPIC_SEGMENT_BYTES],
-            offsets_load_buffer_size=values[_LOAD_BUFFER],
+        """Reads these settings of a file. :raises KafkaConfigurationError: they contradict one another."""
+        for name in ("session_timeout_ms", "heartbeat_interval_ms"):
+            _check_between(values, ConsumerGroupConfig, name, f"min_{name}", f"max_{name}")
+        _check_between(values, cls, "min_session_timeout_ms", "min_session_timeout_ms", "max_session_timeout_ms")
+        consumer = view(ConsumerGroupConfig, values)
+        if consumer.heartbeat_interval_ms >= consumer.session_timeout_ms:
+            raise KafkaConfigurationError(
+                f"group.consumer.heartbeat.interval.ms={consumer.heartbeat_interval_ms}: must be less than "
+                f"group.consumer.session.timeout.ms={consumer.session_timeout_ms}"
+            )
+        return build(cls, values)
+
+
+def _check_between(values: ConfigValues, config: type, *field_names: str) -> None:
+    """The first of three settings must lie between the other two."""
+    key, least, most = (key_of(config, name) for name in field_names)
+    if not values[least] <= values[key] <= values[most]:
+        raise KafkaConfigurationError(
+            f"{key.name}={values[key]}: must be between {least.name}={values[least]} and {most.name}={values[most]}"
         )

@@ -7,11 +7,7 @@ default in force.
 
 No message quotes the value of a sensitive key, such as a password, or a line that could be a part of one.
 
-Each role declares its keys once, as `NodeConfigKey` values, and gets typed values back:
-
-    NODE_ID = NodeConfigKey("node.id", parse_int(minimum=0), REQUIRED, "the id of this node")
-    values = ConfigDefinition((NODE_ID,)).resolve(parse_properties(text))
-    values[NODE_ID]  # an int
+The keys are declared as fields of dataclasses: see `setting.py`.
 """
 
 from __future__ import annotations
@@ -39,11 +35,13 @@ _JAVA_SEPARATOR: Final = re.compile(r"[:\s]")
 _KEY: Final = re.compile(r"[a-z]+(\.[a-z]+)+", re.ASCII)
 
 
-class _Required(Enum):
+class Required(Enum):
+    """The type of `REQUIRED`."""
+
     REQUIRED = "required"
 
 
-REQUIRED: Final = _Required.REQUIRED
+REQUIRED: Final = Required.REQUIRED
 """In place of a default: the file must set the key."""
 
 
@@ -63,7 +61,7 @@ class NodeConfigKey(Generic[T]):
 
     name: str
     parse: Callable[[str], T]  # raises ValueError with a message such as "must be a whole number"
-    default: T | _Required
+    default: T | Required
     documentation: str
     is_sensitive: bool = False  # a password or a private key: no answer, log or message may show it
 
@@ -133,7 +131,7 @@ class ConfigDefinition:
 
 def _read(key: NodeConfigKey[T], text: str | None) -> T:
     if text is None:
-        if isinstance(key.default, _Required):
+        if isinstance(key.default, Required):
             raise KafkaConfigurationError(f"{key.name} is required. {key.documentation}")
         return key.default
     try:

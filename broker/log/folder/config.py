@@ -18,4 +18,4 @@ class LogManagerConfig:
     recovery_threads: int = 4
     open_segments_max: int | None = None  # None: half of what the process may have open
     reserved_bytes: int | None = None  # None: see disk_gauge.py
-    cleaner: LogCleanerConfig = LogCleanerConfig()  # noqa: RUF009  # frozen
+    cleaner: LogCleanerConfig = LogCleanerConfig()  # frozen
