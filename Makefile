@@ -138,7 +138,7 @@ soak: dev  ## run a steady load for MINUTES=5 at RATE (default: half the capacit
 holes: dev  ## check that each test in docs/security.md fails if its hole is opened again; NAMES="..." selects some
 	PYTHONPATH=tests $(BIN)/python -m holes $(NAMES)
 
-fuzz: dev  ## send FRAMES=1000000 damaged requests to a broker, before and after the login; SEED=7 repeats a run, WHO="stranger user admin" selects attackers
+fuzz: dev  ## send FRAMES=1000000 damaged requests to a broker, before and after the login; SEED=7 repeats a run, WHO="unauthenticated user admin" selects attackers
 	PYTHONPATH=tests $(BIN)/python -m fuzz --frames $(or $(FRAMES),1000000) --seed $(or $(SEED),0) $(if $(WHO),--who $(WHO))
 
 fuzz-cluster: dev  ## the same over TLS with a real cluster, for FRAMES=100000

@@ -44,7 +44,7 @@ from .listeners import (
     LISTENER_PREFIX,
     PROTOCOLS,
     SECURITY_KEYS,
-    STRANGERS_PER_IP_MAX,
+    UNAUTHENTICATED_PER_IP_MAX,
     GrpcLimits,
     KafkaConfig,
     ListenerConfig,
@@ -52,7 +52,7 @@ from .listeners import (
     check_grpc_listener,
     check_nodes_listener,
     client_auth_remarks,
-    open_door_remarks,
+    open_listener_remarks,
     read_listeners,
 )
 from .log.compaction.cleaner_config import LogCleanerConfig
@@ -402,7 +402,7 @@ class BrokerConfig:
             remarks=(
                 *translation.remarks,
                 *open_network_remarks(network, ((nodes or grpc).listen,)),
-                *open_door_remarks(grpc, listeners.values(), values[PROTOCOLS]),
+                *open_listener_remarks(grpc, listeners.values(), values[PROTOCOLS]),
                 *client_auth_remarks(properties, (grpc, *listeners.values())),
             ),
             worker_ids=worker_ids(values[NODE_ID], values[NUM_WORKERS]),
@@ -449,7 +449,9 @@ def _one_folder(text: str) -> Path:
 def _grpc_limits(values: ConfigValues, *, is_for_nodes: bool) -> GrpcLimits:
     """A limit for clients must not keep followers out."""
     per_ip_max = values[CONNECTIONS_PER_IP_MAX]
-    return GrpcLimits(None if is_for_nodes or per_ip_max == _INT_MAX else per_ip_max, values[STRANGERS_PER_IP_MAX])
+    return GrpcLimits(
+        None if is_for_nodes or per_ip_max == _INT_MAX else per_ip_max, values[UNAUTHENTICATED_PER_IP_MAX]
+    )
 
 
 def _kafka(values: ConfigValues, listeners: tuple[ListenerConfig, ...]) -> KafkaConfig | None:
@@ -463,5 +465,5 @@ def _kafka(values: ConfigValues, listeners: tuple[ListenerConfig, ...]) -> Kafka
         connections_max=values[CONNECTIONS_MAX],
         connections_per_ip_max=values[CONNECTIONS_PER_IP_MAX],
         connection_rate_max=values[CONNECTION_RATE_MAX],
-        strangers_per_ip_max=values[STRANGERS_PER_IP_MAX],
+        unauthenticated_per_ip_max=values[UNAUTHENTICATED_PER_IP_MAX],
     )

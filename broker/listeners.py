@@ -67,7 +67,7 @@ PRINCIPAL_RULES = NodeConfigKey(
     "How the subject of a client's certificate becomes a user name: rules such as `RULE:^CN=([^,]+).*$/$1/L`, of which "
     "the first that matches counts, or DEFAULT for the whole subject.",
 )
-STRANGERS_PER_IP_MAX = NodeConfigKey(
+UNAUTHENTICATED_PER_IP_MAX = NodeConfigKey(
     "max.connections.per.ip.before.login",
     parse_int(minimum=1, maximum=_INT_MAX),
     500,
@@ -82,7 +82,7 @@ CONNECTION_RATE_MAX = NodeConfigKey(
     "listener.name.<name>. before it, it limits one listener. Limits for single addresses are quotas: "
     "connection_creation_rate.",
 )
-SECURITY_KEYS: Final = (PROTOCOLS, *TLS_KEYS, PRINCIPAL_RULES, *SASL_KEYS, STRANGERS_PER_IP_MAX)
+SECURITY_KEYS: Final = (PROTOCOLS, *TLS_KEYS, PRINCIPAL_RULES, *SASL_KEYS, UNAUTHENTICATED_PER_IP_MAX)
 _OF_ONE_LISTENER: Final = ConfigDefinition((*TLS_KEYS, PRINCIPAL_RULES, *SASL_KEYS), role="broker")
 _OF_ONE_MECHANISM: Final = frozenset(key.name for key in KEYS_OF_MECHANISMS)
 
@@ -118,7 +118,7 @@ class KafkaConfig:
     connections_max: int = _INT_MAX
     connections_per_ip_max: int = _INT_MAX
     connection_rate_max: int = _INT_MAX  # new ones per second, at all listeners together
-    strangers_per_ip_max: int = 500  # connections whose clients have not logged in
+    unauthenticated_per_ip_max: int = 500  # connections whose clients have not logged in
     login_seconds_max: float = 10.0
 
 
@@ -127,7 +127,7 @@ class GrpcLimits:
     """For the connections of Klamm's own clients, with the defaults of the configuration file."""
 
     connections_per_ip_max: int | None = None
-    strangers_per_ip_max: int = 500  # connections whose clients have not logged in
+    unauthenticated_per_ip_max: int = 500  # connections whose clients have not logged in
     login_seconds_max: float = 10.0
 
 
@@ -195,7 +195,7 @@ def _check_grpc_tls(tls: TlsConfig) -> None:
             )
 
 
-def open_door_remarks(grpc: ListenerConfig, others: Iterable[ListenerConfig], protocols: str) -> tuple[str, ...]:
+def open_listener_remarks(grpc: ListenerConfig, others: Iterable[ListenerConfig], protocols: str) -> tuple[str, ...]:
     """What a broker's log should say if clients must say who they are, but a port with a default name was forgotten."""
     named = {part.partition(":")[0].strip() for part in protocols.split(",")}
     listeners = (grpc, *others)
@@ -260,25 +260,25 @@ def _check_advertised(
             raise KafkaConfigurationError(f"advertised.listeners: {name} must also be in listeners")
     elsewhere = next((address for address in controllers if not _LOOPBACK.fullmatch(address.host)), None)
     for name, listen in listeners.items():
-        told = advertised.get(name, listen)
-        if told.host in _ANYWHERE:
-            port = told.port or (DEFAULT_LISTENERS[name].port if name in DEFAULT_LISTENERS else _NODES_PORT)
+        address = advertised.get(name, listen)
+        if address.host in _ANYWHERE:
+            port = address.port or (DEFAULT_LISTENERS[name].port if name in DEFAULT_LISTENERS else _NODES_PORT)
             raise KafkaConfigurationError(
-                f"listeners: clients cannot connect to {told.host}; tell them the address of {name} with "
+                f"listeners: clients cannot connect to {address.host}; tell them the address of {name} with "
                 f"advertised.listeners={name}://<this machine's address>:{port}"
             )
-        if elsewhere is not None and name not in advertised and _LOOPBACK.fullmatch(told.host):
+        if elsewhere is not None and name not in advertised and _LOOPBACK.fullmatch(address.host):
             raise KafkaConfigurationError(_found_nowhere(name, listeners, elsewhere))
 
 
 def _found_nowhere(name: str, listeners: Mapping[str, Address], controller: Address) -> str:
     """The error message for an advertised loopback address, with which others would connect to their own machines."""
     wanted = ",".join(f"{each}://<this machine's address>:{address.port}" for each, address in listeners.items())
-    told = listeners[name]
+    address = listeners[name]
     return (
-        f"listeners: {name} would be advertised as {told}, which other machines cannot reach, but controller "
-        f"{controller} is on another machine. Set listeners={wanted}. To use {told} all the same, set "
-        f"advertised.listeners={name}://{told}"
+        f"listeners: {name} would be advertised as {address}, which other machines cannot reach, but controller "
+        f"{controller} is on another machine. Set listeners={wanted}. To use {address} all the same, set "
+        f"advertised.listeners={name}://{address}"
     )
 
 

@@ -70,7 +70,7 @@ class ClientCommands:
     def __init__(
         self, commands: AdminCommands, client: Client, client_id: str, on_throttle: Callable[[int], None]
     ) -> None:
-        """`on_throttle` is told for how many milliseconds the client should pause after a command."""
+        """`on_throttle` is called with the milliseconds for which the client should pause after a command."""
         self._commands = commands
         self._client = client
         self._client_id = client_id[:NAME_LENGTH_MAX]  # it goes into the controllers' journal

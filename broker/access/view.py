@@ -1,4 +1,4 @@
-"""The parts of a broker as one client may use them. Both doors make one of these for each client."""
+"""The parts of a broker as one client may use them. Both listeners make one of these for each client."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ClientView:
     _partitions: ClientPartitions | None = field(init=False, default=None, repr=False, compare=False)
 
     def take_throttle_ms(self) -> int:
-        """What the last command was told, once."""
+        """The pause that the controllers asked for after the last command. Resets it to 0."""
         throttle_ms, self.throttle_ms = self.throttle_ms, 0
         return throttle_ms
 

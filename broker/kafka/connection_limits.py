@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 _NO_RATE_LIMIT: Final = 2**31 - 1
 _SWEEP_SECONDS_MAX: Final = 10.0
-_ROOM_AGAIN: Final = 0.75
+_RESUME_FRACTION: Final = 0.75
 """The broker reads from all connections again once requests hold less than this fraction of the limit."""
 _WHOLE_REQUESTS_MAX: Final = 2
 """While complete requests hold more than this many times `queued.max.request.bytes`, no connection is favoured."""
@@ -143,13 +143,15 @@ class ConnectionLimits:
         unsent = self._unsent_responses
         unsent.bytes += change
         if unsent.is_over and self._relief is None:
-            self._relief = self._loop.call_soon(self._close_deaf)  # not now: the caller is in the middle of writing
+            self._relief = self._loop.call_soon(
+                self._close_slow_readers
+            )  # not now: the caller is in the middle of writing
 
-    def _close_deaf(self) -> None:
+    def _close_slow_readers(self) -> None:
         """Frees memory held by unread responses: disconnects the clients that have read nothing for longest."""
         self._relief = None
-        deaf = [connection for connection in self.connections if connection.has_unread_responses()]
-        for connection in sorted(deaf, key=lambda each: each.active_at):
+        slow_readers = [connection for connection in self.connections if connection.has_unread_responses()]
+        for connection in sorted(slow_readers, key=lambda each: each.active_at):
             if self._unsent_responses.bytes_left:
                 break
             connection.abort("the client does not read its responses, and memory for them is running out")
@@ -173,7 +175,7 @@ class ConnectionLimits:
                 self._favour_one()
                 for each in tuple(self._unfinished):
                     each.control_reading()
-        elif self._held_bytes <= limit * _ROOM_AGAIN:
+        elif self._held_bytes <= limit * _RESUME_FRACTION:
             self.full = False
             self._favoured = None
             for each in tuple(self.connections):

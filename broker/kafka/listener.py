@@ -23,8 +23,8 @@ from .context import BrokerContext
 from .framing import SHARED_BUFFER_BYTES, FrameReader
 from .listener_context import ListenerContext, SaslContext
 from .sasl_connection import SaslConnection
-from .strangers import Strangers
 from .tls_acceptor import TlsAcceptor
+from .unauthenticated_limits import UnauthenticatedLimits
 
 _BACKLOG: Final = 1024
 _DRAIN_STEP_SECONDS: Final = 0.01
@@ -40,9 +40,9 @@ class KafkaListener:
     def __init__(self, config: KafkaConfig) -> None:
         """:raises KafkaConfigurationError: the certificates of a listener cannot be used."""
         self.limits: Final = ConnectionLimits(config)
-        self.strangers: Final = Strangers(config.strangers_per_ip_max, config.login_seconds_max)
+        self.unauthenticated: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)
         # A client is in one of them after the other, and must not count twice in between.
-        self.handshakes: Final = Strangers(config.strangers_per_ip_max, config.login_seconds_max)
+        self.handshakes: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)
         self.broker: BrokerContext
         self._config = config
         self._read_buffer = memoryview(bytearray(SHARED_BUFFER_BYTES))
@@ -91,7 +91,7 @@ class KafkaListener:
         if settings is None:
             return partial(self._new_connection, Connection, ListenerContext(broker, self.limits, config.name, rules))
         mechanisms = Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth)
-        sasl = SaslContext(settings, mechanisms, self.strangers, self._config.request_bytes_max)
+        sasl = SaslContext(settings, mechanisms, self.unauthenticated, self._config.request_bytes_max)
         context = ListenerContext(broker, self.limits, config.name, rules, sasl)
         return partial(self._new_connection, SaslConnection, context)
 
@@ -117,7 +117,7 @@ class KafkaListener:
             server.close()
         limits = self.limits
         limits.stop()
-        self.strangers.stop()
+        self.unauthenticated.stop()
         self.handshakes.stop()
         deadline = limits.now() + grace_seconds
         while limits.connections:

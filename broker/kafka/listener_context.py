@@ -9,7 +9,7 @@ from ..security.sasl.config import SaslConfig
 from ..security.sasl.mechanisms import Mechanisms
 from .connection_limits import ConnectionLimits
 from .context import BrokerContext
-from .strangers import Strangers
+from .unauthenticated_limits import UnauthenticatedLimits
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,7 +18,7 @@ class SaslContext:
 
     config: SaslConfig
     mechanisms: Mechanisms
-    strangers: Strangers
+    unauthenticated: UnauthenticatedLimits
     request_bytes_max: int  # once the client has logged in
 
 

@@ -16,7 +16,7 @@ from .decoder import decode
 from .kio_import import import_kio
 
 NO_THROTTLE: Final = timedelta(0)
-"""The throttle_time of every response, because there are no quotas."""
+"""The throttle_time that handlers write. `throttling.py` replaces it if the client has exceeded a quota."""
 
 
 @cache

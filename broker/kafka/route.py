@@ -100,12 +100,6 @@ def encoded_response(route: Route, response: Any) -> Parts:
 
 
 def _handler(name: str) -> Callable[..., Any]:
-    package = f"{__package__}.handlers"
-    try:
-        module = importlib.import_module(f".{name}", package)
-    except ModuleNotFoundError as error:
-        if error.name != f"{package}.{name}":
-            raise
-        raise WireError(f"{name} is not served yet") from error
+    module = importlib.import_module(f".handlers.{name}", __package__)
     handle: Callable[..., Any] = module.handle
     return handle

@@ -25,10 +25,10 @@ from .route import API_VERSIONS_KEY, Deferred, Parts, Route, find_route
 from .table import APIS
 
 REQUESTS_BEFORE_LOGIN_MAX: Final = 12
-"""A login takes five at most. Without a limit, strangers could keep a broker busy with requests that it refuses."""
+"""A login takes five at most. Without a limit, anybody could keep a broker busy with requests that it refuses."""
 
 _READ_BYTES_MAX: Final = 4096
-"""For one read from a stranger. Cutting it into requests does not wait for a turn."""
+"""For one read before the login. Cutting it into requests does not wait for a turn."""
 _LENGTH: Final = struct.Struct(">i")
 _NO_ERROR: Final = bytes(2)
 """How the response to ApiVersions begins, unless the request was malformed."""
@@ -49,7 +49,7 @@ _BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_response=False, h
 class SaslConnection(Connection):
     """Made by the listener for each connection that it accepts."""
 
-    __slots__ = ("_exchange", "_is_open", "_is_stranger", "_login", "_refusal", "_requests_left", "_sasl")
+    __slots__ = ("_exchange", "_is_open", "_is_unauthenticated", "_login", "_refusal", "_requests_left", "_sasl")
 
     def __init__(self, listener: ListenerContext, frames: FrameReader, connection_id: int) -> None:
         super().__init__(listener, frames, connection_id)
@@ -60,7 +60,7 @@ class SaslConnection(Connection):
         self._login = LoginState(sasl.config.mechanisms, sasl.config.lifetimes_ms)
         self._exchange: Exchange | None = None
         self._is_open = False  # logged in without an end: requests need no look at the login
-        self._is_stranger = True  # until the first login
+        self._is_unauthenticated = True  # until the first login
         self._requests_left = REQUESTS_BEFORE_LOGIN_MAX
         self._refusal: str | None = None  # why the login has failed; the answer waits
 
@@ -69,7 +69,7 @@ class SaslConnection(Connection):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         # One that came too soon after others has to wait first, and must not lose the time for its login by that.
-        refusal = self._sasl.strangers.arrived(self, self._client.host, self._throttled_until)
+        refusal = self._sasl.unauthenticated.arrived(self, self._client.host, self._throttled_until)
         if refusal and not self._closing:
             self.close(refusal)
 
@@ -77,18 +77,18 @@ class SaslConnection(Connection):
         if self._refusal is not None and not self._closing:  # most clients close the connection themselves
             self.log_end(f"login failed: {self._refusal}")
         super().connection_lost(exc)
-        if self._is_stranger:
-            self._sasl.strangers.left(self)
+        if self._is_unauthenticated:
+            self._sasl.unauthenticated.left(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = self._frames.buffer()
-        return buffer[:_READ_BYTES_MAX] if self._is_stranger else buffer
+        return buffer[:_READ_BYTES_MAX] if self._is_unauthenticated else buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        if not self._is_stranger or self._resting:
+        if not self._is_unauthenticated or self._resting:
             super().buffer_updated(nbytes)
             return
-        if self._sasl.strangers.served_at_once(super().buffer_updated, nbytes):
+        if self._sasl.unauthenticated.served_at_once(super().buffer_updated, nbytes):
             return
         self._resting = True  # so that whole requests are only queued
         super().buffer_updated(nbytes)
@@ -97,9 +97,9 @@ class SaslConnection(Connection):
             self._rest()
 
     def _rest(self) -> None:
-        if self._is_stranger:
+        if self._is_unauthenticated:
             self._resting = True
-            self._sasl.strangers.wait_for_turn(self._go_on, has_begun=self._exchange is not None)
+            self._sasl.unauthenticated.wait_for_turn(self._go_on, has_begun=self._exchange is not None)
         else:
             super()._rest()
 
@@ -109,10 +109,10 @@ class SaslConnection(Connection):
     # --- limits ----------------------------------------------------------------------------------------------
 
     def _report_held(self, whole: int, unfinished: int) -> None:
-        if not self._is_stranger or self._closing:
+        if not self._is_unauthenticated or self._closing:
             super()._report_held(whole, unfinished)
         else:
-            self._sasl.strangers.held(self, whole + unfinished)
+            self._sasl.unauthenticated.held(self, whole + unfinished)
 
     def control_reading(self) -> None:
         """Resumes or pauses reading. Nothing is read while a token is checked: it decides what the next bytes are."""
@@ -127,7 +127,7 @@ class SaslConnection(Connection):
         if self._is_open or (len(frame) < HEADER.size and not self._login.expects_bare_token):
             super()._serve(frame)  # which raises an error for a request without a header
             return
-        if self._is_stranger:
+        if self._is_unauthenticated:
             self._requests_left -= 1
             if self._requests_left < 0:
                 self.close(f"more than {REQUESTS_BEFORE_LOGIN_MAX} requests before the login")
@@ -167,7 +167,7 @@ class SaslConnection(Connection):
             return self._take_token(read_client_id(frame, route)[1].byte_string(), route.version)
         if step is LoginStep.BEGIN:
             return self._begin_exchange(read_client_id(frame, route)[1].string(), route.version)
-        if step is LoginStep.TELL_VERSIONS:
+        if step is LoginStep.SEND_VERSIONS:
             return self._tell_versions(route, frame)
         error = ErrorCode.ILLEGAL_SASL_STATE
         if route.api.key == API_VERSIONS_KEY:
@@ -180,7 +180,7 @@ class SaslConnection(Connection):
         context, position = self._read_header(frame, route)
         response: bytes = self._handle_decoded(route, frame, position, context)
         if response.startswith(_NO_ERROR):
-            self._login.versions_told()
+            self._login.versions_sent()
         return response
 
     def _begin_exchange(self, mechanism: str, version: int) -> bytes | Awaitable[bytes]:
@@ -256,8 +256,8 @@ class SaslConnection(Connection):
         self._last_header = None
         self._client = ClientIdentity(f"User:{login.user}", self._client.host)
         self._is_open = not lifetime_ms
-        self._is_stranger = False
-        self._sasl.strangers.left(self)
+        self._is_unauthenticated = False
+        self._sasl.unauthenticated.left(self)
         self._frames.set_limit(self._sasl.request_bytes_max, "socket.request.max.bytes")
         return lifetime_ms
 

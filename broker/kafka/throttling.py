@@ -111,18 +111,18 @@ class _Meter:
 
 def _with_throttle_time(route: Route, parts: Parts, pause_ms: int) -> Parts:
     """Replaces the zero that handlers write."""
-    told = _MS.pack(min(pause_ms, 2**31 - 1))
+    throttle_time = _MS.pack(min(pause_ms, 2**31 - 1))
     changed: list[Buffer] = list(parts)
     if route.api.key == PRODUCE_KEY:
         tags = b"\0" if route.version >= _FLEXIBLE_PRODUCE else b""
         last = bytes(changed[-1])
         if last.endswith(bytes(_MS.size) + tags):  # or addresses of new leaders follow it
-            changed[-1] = last[: len(last) - _MS.size - len(tags)] + told + tags
+            changed[-1] = last[: len(last) - _MS.size - len(tags)] + throttle_time + tags
     else:
         place = _place_of_throttle_time(route.api.name, route.version)
         if place is not None:
             first = bytes(changed[0])
-            changed[0] = first[:place] + told + first[place + _MS.size :]
+            changed[0] = first[:place] + throttle_time + first[place + _MS.size :]
     return changed
 
 

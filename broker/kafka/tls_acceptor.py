@@ -1,7 +1,7 @@
-"""Accepts connections and shakes hands by TLS. Until this is done, a client counts as a stranger.
+"""Accepts connections and shakes hands by TLS. Until this is done, a client counts as unauthenticated.
 
 The event loop's own servers would do it, too, but nobody could count the handshakes under way, which cost a broker more
-than anything else that strangers can ask for.
+than anything else that unauthenticated clients can ask for.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from .backlog import Backlog
 from .connection_limits import ConnectionLimits
-from .strangers import Strangers
+from .unauthenticated_limits import UnauthenticatedLimits
 
 logger = logging.getLogger(__name__)
 
@@ -46,13 +46,13 @@ class TlsAcceptor:
         context: Callable[[], ssl.SSLContext],
         new_connection: Callable[[], asyncio.BaseProtocol],
         limits: ConnectionLimits,
-        strangers: Strangers,
+        unauthenticated: UnauthenticatedLimits,
     ) -> None:
         self._socket = bound
         self._context = context
         self._new_connection = new_connection
         self._limits = limits
-        self._strangers = strangers
+        self._unauthenticated = unauthenticated
         self._loop = asyncio.get_running_loop()
         self._handshakes: set[asyncio.Task[None]] = set()
         bound.setblocking(False)
@@ -83,8 +83,8 @@ class TlsAcceptor:
         """`handshakes` are under way, with this one."""
         task = asyncio.current_task()
         assert task is not None
-        stranger = _Handshake(task)
-        refusal = self._strangers.arrived(stranger, host) or self._limits.refusal(host, handshakes)
+        handshake = _Handshake(task)
+        refusal = self._unauthenticated.arrived(handshake, host) or self._limits.refusal(host, handshakes)
         try:
             if refusal:
                 accepted.close()
@@ -101,4 +101,4 @@ class TlsAcceptor:
             accepted.close()
             self._limits.log.info("kafka_connection_closed peer=%s reason=no TLS handshake: %s", host, error)
         finally:
-            self._strangers.left(stranger)
+            self._unauthenticated.left(handshake)

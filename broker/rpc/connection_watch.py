@@ -40,7 +40,7 @@ class _Connection:
     descriptor: int
     peer: Address
     since_s: float
-    is_stranger: bool
+    is_unauthenticated: bool
 
 
 class ConnectionWatch:
@@ -109,27 +109,27 @@ class ConnectionWatch:
     def _unwanted(
         self, welcome: set[Address], expelled: set[Address], now_s: float
     ) -> Iterator[tuple[int, _Connection, str]]:
-        """Of too many connections, the oldest stay. Of too many strangers, the newest: they may be logging in."""
+        """Over a limit the oldest connections stay, but of unauthenticated ones the newest: they may be logging in."""
         limits = self._limits
         connections = {inode: each for inode, each in self._sockets.items() if each is not None}
         for each in connections.values():
-            each.is_stranger = each.is_stranger and each.peer not in welcome
-        strangers = Counter(each.peer[0] for each in connections.values() if each.is_stranger)
+            each.is_unauthenticated = each.is_unauthenticated and each.peer not in welcome
+        unauthenticated = Counter(each.peer[0] for each in connections.values() if each.is_unauthenticated)
         kept: Counter[str] = Counter()
         for inode, each in connections.items():
             host = each.peer[0]
             if each.peer in expelled:
                 reason = "it keeps calls open although their login has ended"
-            elif each.is_stranger and now_s - each.since_s >= limits.login_seconds_max:
+            elif each.is_unauthenticated and now_s - each.since_s >= limits.login_seconds_max:
                 reason = f"it has not logged in within {limits.login_seconds_max:g} s"
-            elif each.is_stranger and strangers[host] > limits.strangers_per_ip_max:
-                reason = f"max.connections.per.ip.before.login is {limits.strangers_per_ip_max}"
+            elif each.is_unauthenticated and unauthenticated[host] > limits.unauthenticated_per_ip_max:
+                reason = f"max.connections.per.ip.before.login is {limits.unauthenticated_per_ip_max}"
             elif limits.connections_per_ip_max is not None and kept[host] >= limits.connections_per_ip_max:
                 reason = f"max.connections.per.ip is {limits.connections_per_ip_max}"
             else:
                 kept[host] += 1
                 continue
-            strangers[host] -= each.is_stranger
+            unauthenticated[host] -= each.is_unauthenticated
             yield inode, each, reason
 
 

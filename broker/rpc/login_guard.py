@@ -24,7 +24,7 @@ from .peer import client_host
 
 CALLS_PER_USER_MAX: Final = CLIENT_CALLS_MAX // 4
 """Under way at the same time. One user cannot keep the others out."""
-CALLS_PER_STRANGER_MAX: Final = 200
+UNAUTHENTICATED_CALLS_MAX: Final = 200
 """The same for logins and health checks from one address."""
 _RESPONSE_SECONDS_MAX: Final = 30.0
 """How long a stream may go on after its login, to answer what was read before."""
@@ -32,7 +32,7 @@ OVERDUE_SECONDS: Final = _RESPONSE_SECONDS_MAX + 10
 """So long after its login, a call can only be open because its client sends no request, or takes no response."""
 _LOOK_SECONDS: Final = 5.0
 _HAS_ENDED: Final = "the login has ended: log in again"
-_FOR_STRANGERS: Final = frozenset({"/klamm.v1.Broker/Login", HEALTH_CHECK})
+_WITHOUT_LOGIN: Final = frozenset({"/klamm.v1.Broker/Login", HEALTH_CHECK})
 
 
 @dataclass(slots=True, eq=False)
@@ -68,7 +68,9 @@ class LoginGuard(grpc.aio.ServerInterceptor):
             handler = await continuation(handler_call_details)
             if handler is None:
                 return None
-            guarded = unread(handler, self._admit_stranger) if method in _FOR_STRANGERS else self._guarded(handler)
+            guarded = (
+                unread(handler, self._admit_unauthenticated) if method in _WITHOUT_LOGIN else self._guarded(handler)
+            )
             self._handlers[method] = guarded
         return guarded
 
@@ -98,8 +100,8 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         if not self._calls[who]:
             del self._calls[who]
 
-    async def _admit_stranger(self, context: Context) -> None:
-        await self._count(client_host(context), CALLS_PER_STRANGER_MAX, context)
+    async def _admit_unauthenticated(self, context: Context) -> None:
+        await self._count(client_host(context), UNAUTHENTICATED_CALLS_MAX, context)
 
     async def _admit(self, context: Context, *, is_stream: bool) -> _Admitted | None:
         """Ends the call, or counts it. None: its login has no end."""

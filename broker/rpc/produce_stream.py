@@ -1,7 +1,7 @@
 """One client's produce stream: requests are appended in the order of their arrival, and answered when ready.
 
 Memory is bounded: at most `in_flight_max` requests are being served or have unsent responses, and a request that would
-take up too much memory waits for `room`. While either limit is reached, the stream is not read, so that gRPC's flow
+take up too much memory waits in `admit`. While either limit is reached, the stream is not read, so that gRPC's flow
 control holds the client back.
 """
 
@@ -19,31 +19,31 @@ from ..security.sasl.exchange import LoginError
 
 logger = logging.getLogger(__name__)
 
-Complaint = tuple[ErrorCode, str]
+RequestError = tuple[ErrorCode, str]
 
 
 class ProduceStream:
-    """Reads one stream with `read`, and yields its responses from `responses`. `complaint` says why it ended early."""
+    """Reads one stream with `read`, and yields its responses from `responses`. `error` says why it ended early."""
 
     def __init__(
         self,
         *,
-        check: Callable[[broker_pb2.ProduceRequest], Complaint | None],
-        room: Callable[[broker_pb2.ProduceRequest], Awaitable[None] | None],
+        check: Callable[[broker_pb2.ProduceRequest], RequestError | None],
+        admit: Callable[[broker_pb2.ProduceRequest], Awaitable[None] | None],
         start: Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]],
         response: Callable[[broker_pb2.ProduceRequest, Sequence[ProduceOutcome]], broker_pb2.ProduceResponse],
         in_flight_max: int,
     ) -> None:
-        """`room` returns an awaitable that a request must wait for before it starts, or None."""
+        """`admit` returns an awaitable that a request must wait for before it starts, or None."""
         self._check = check
-        self._room = room
+        self._admit = admit
         self._start = start
         self._response = response
         self._slots = asyncio.Semaphore(in_flight_max)
         self._outbox: asyncio.Queue[broker_pb2.ProduceResponse | None] = asyncio.Queue()
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
         self._read_all = False
-        self.complaint: Complaint | None = None
+        self.error: RequestError | None = None
         self.login_has_ended = False
 
     async def read(self, requests: AsyncIterator[broker_pb2.ProduceRequest]) -> None:
@@ -52,13 +52,13 @@ class ProduceStream:
         try:
             async with read(requests) as arriving:
                 async for request in arriving:
-                    self.complaint = self._check(request)
-                    if self.complaint:
+                    self.error = self._check(request)
+                    if self.error:
                         break
                     await self._slots.acquire()
-                    room = self._room(request)
-                    if room is not None:
-                        await room
+                    admission = self._admit(request)
+                    if admission is not None:
+                        await admission
                     self._begin(request)
         except LoginError:
             self.login_has_ended = True
@@ -81,7 +81,7 @@ class ProduceStream:
             self._outbox.put_nowait(self._response(request, future.result()))
         else:
             logger.error("produce_failed request_id=%d error=%r", request.request_id, error, exc_info=error)
-            self.complaint = (ErrorCode.UNKNOWN_SERVER_ERROR, "the broker failed on this request; its log says more")
+            self.error = (ErrorCode.UNKNOWN_SERVER_ERROR, "the broker failed on this request; its log says more")
             self._outbox.put_nowait(None)
         self._end_if_idle()
 

@@ -151,13 +151,13 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
     # --- produce ---------------------------------------------------------------------------------------------
 
     async def Produce(self, request: broker_pb2.ProduceRequest, context: Context) -> broker_pb2.ProduceResponse:
-        complaint = self._validate_batch(request)
-        if complaint:
-            await abort(context, *complaint)
+        error = self._validate_request(request)
+        if error:
+            await abort(context, *error)
         client = self._parts.seen_by(context)
-        room = self._room_for(client, context, request)
-        if room is not None:
-            await room
+        admission = self._admit(client, context, request)
+        if admission is not None:
+            await admission
         return self._produce_response(request, await self._start_produce(client.partitions, request))
 
     async def ProduceStream(
@@ -167,8 +167,8 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         if self._parts.logins is not None and self._parts.logins.asks:
             await context.send_initial_metadata(((STREAM_ACCEPTED, "yes"),))
         stream = ProduceStream(
-            check=self._validate_batch,
-            room=partial(self._room_for, client, context),
+            check=self._validate_request,
+            admit=partial(self._admit, client, context),
             start=partial(self._start_produce, client.partitions),
             response=self._produce_response,
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
@@ -182,12 +182,12 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             self._produce_streams.pop(stream, None)
             reader.cancel()
             stream.close()
-        if stream.complaint:
-            await abort(context, *stream.complaint)
+        if stream.error:
+            await abort(context, *stream.error)
         if stream.login_has_ended:
             await asyncio.sleep(_LEAVING_SECONDS)
 
-    def _validate_batch(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
+    def _validate_request(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
         if request.acks not in _ALLOWED_ACKS:
             return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {request.acks}; it must be -1 (all), 0 or 1"
         if len(request.partitions) > PARTITIONS_PER_REQUEST_MAX:
@@ -195,7 +195,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             return ErrorCode.INVALID_REQUEST, f"{len(request.partitions)} partitions; a request may name {limit}"
         return None
 
-    def _room_for(
+    def _admit(
         self, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
     ) -> Awaitable[None] | None:
         """What must be waited for before a request begins: the client's quota, and then memory for its batches."""

@@ -8,7 +8,7 @@
     LOGGED_IN         SaslHandshake                   EXCHANGE, if the login has a lifetime (KIP-368)
 
 Every other request ends the connection, except after the login, when all requests are served. The rules are those of
-Kafka's `SaslServerAuthenticator`, but only the three APIs of the table are ever decoded for a stranger.
+Kafka's `SaslServerAuthenticator`, but only the three APIs of the table are ever decoded before the login.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class LoginStep(Enum):
     """What to do with a request."""
 
     SERVE = "serve it: the client is logged in"
-    TELL_VERSIONS = "answer ApiVersions"
+    SEND_VERSIONS = "answer ApiVersions"
     BEGIN = "answer SaslHandshake"
     TAKE_TOKEN = "pass the token to the mechanism"
     REFUSE = "answer ILLEGAL_SASL_STATE, and close the connection"
@@ -102,7 +102,7 @@ class LoginState:
                     return LoginStep.TAKE_TOKEN
                 return LoginStep.REFUSE if api_key in (API_VERSIONS_KEY, SASL_HANDSHAKE_KEY) else LoginStep.CLOSE
             case _State.NEW if api_key == API_VERSIONS_KEY:
-                return LoginStep.TELL_VERSIONS
+                return LoginStep.SEND_VERSIONS
             case _State.NEW | _State.VERSIONS_KNOWN if api_key == SASL_HANDSHAKE_KEY:
                 return LoginStep.BEGIN
         return LoginStep.CLOSE
@@ -114,7 +114,7 @@ class LoginState:
             return LoginStep.BEGIN
         return LoginStep.EXPIRED if now_ms >= self._expires_ms else LoginStep.SERVE
 
-    def versions_told(self) -> None:
+    def versions_sent(self) -> None:
         """The client has a valid answer to ApiVersions, and may not ask again before its login."""
         self._state = _State.VERSIONS_KNOWN
 

@@ -1,6 +1,6 @@
 """`python -m fuzz`: sends damaged requests to a broker's Kafka listener, before and after the login.
 
-    python -m fuzz --frames 10000000 [--seed 7] [--who stranger user admin]    exit code 1 if there was a fault
+    python -m fuzz --frames 10000000 [--seed 7] [--who unauthenticated user admin]    exit code 1 if there was a fault
 
 The same seed sends the same requests. For each fault, the shortest request that causes it is printed.
 """

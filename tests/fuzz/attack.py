@@ -73,12 +73,12 @@ class Report:
             known.count += 1
 
 
-def kind_of(complaint: str) -> str:
-    """The same for all complaints about the same fault: where it was raised, or the text without its numbers."""
-    places = _PATH.findall(complaint)
+def kind_of(violation: str) -> str:
+    """The same for all violations about the same fault: where it was raised, or the text without its numbers."""
+    places = _PATH.findall(violation)
     if places:
         return "{}:{}".format(*places[-1])
-    return complaint.partition(";")[0] if complaint.startswith(REFUSED) else re.sub(r"\d+", "0", complaint)
+    return violation.partition(";")[0] if violation.startswith(REFUSED) else re.sub(r"\d+", "0", violation)
 
 
 class Attack:
@@ -128,18 +128,20 @@ class Attack:
         seconds = process_time() - begun_s
         if seconds > self._slow_s:
             kernel_s = os.times().system - kernel_before_s
-            self._target.complain(f"{len(visits)} visits took {seconds:.1f} s, {kernel_s:.1f} s of it in the kernel")
+            self._target.report_violation(
+                f"{len(visits)} visits took {seconds:.1f} s, {kernel_s:.1f} s of it in the kernel"
+            )
         peak_bytes = _PROCESS.memory_info().rss
         if self._peak_bytes and peak_bytes > self._peak_bytes + MEMORY_BYTES:
-            self._target.complain(f"{len(visits)} visits took {(peak_bytes - self._peak_bytes) >> 20} MiB")
+            self._target.report_violation(f"{len(visits)} visits took {(peak_bytes - self._peak_bytes) >> 20} MiB")
         self._peak_bytes = max(self._peak_bytes, peak_bytes)
         self._look(visits)
 
     def _look(self, visits: Sequence[Visit]) -> None:
         self._target.check()
-        for text in self._target.complaints:
+        for text in self._target.violations:
             self._report.note(text, visits)
-        self._target.complaints.clear()
+        self._target.violations.clear()
 
     def _leave(self) -> None:
         """Clients that have their answers close their connections."""
@@ -161,8 +163,8 @@ class Attack:
                 break
             await asyncio.sleep(10)
         for visit, visitor in self._waiting:
-            if self._who is Who.STRANGER and not visitor.has_logged_in:
-                self._report.note("a stranger may stay", [visit])
+            if self._who is Who.UNAUTHENTICATED and not visitor.has_logged_in:
+                self._report.note("an unauthenticated client may stay", [visit])
             running = visitor.protocol._running
             if running and not visit.has_unread_responses and running[0].route.api.name not in _MAY_WAIT:
                 self._report.note(f"{running[0].route.api.name} waits for ever", [visit])

@@ -84,13 +84,13 @@ async def attack_grpc(target: Target, words: Words, calls: int, seed: str, repor
     while made < calls:
         running = [asyncio.ensure_future(_call(target, random.choice(methods), messages)) for _ in range(_AT_ONCE)]
         made += len(running)
-        for complaint in await asyncio.gather(*running):
-            if complaint is not None:
-                report.note(complaint, ())
+        for violation in await asyncio.gather(*running):
+            if violation is not None:
+                report.note(violation, ())
         target.check()
-        for text in target.complaints:
+        for text in target.violations:
             report.note(text, ())
-        target.complaints.clear()
+        target.violations.clear()
 
 
 async def _call(target: Target, method: MethodDescriptor, messages: Messages) -> str | None:

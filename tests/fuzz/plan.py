@@ -27,7 +27,7 @@ _UNIQUE: Final = UNIQUE.encode()
 class Who(Enum):
     """The attackers."""
 
-    STRANGER = "a client before its login"
+    UNAUTHENTICATED = "a client before its login"
     USER = "a user with few rights"
     ADMIN = "a user who may do everything"
 
@@ -71,7 +71,7 @@ class Plan:
     def visit(self, number: int) -> Visit:
         random = self._random
         random.seed(self._first_seed + number)
-        frames = self._login(random) if self._who is Who.STRANGER else []
+        frames = self._login(random) if self._who is Who.UNAUTHENTICATED else []
         valid = []
         if not frames or random.random() < 0.1:
             for place in range(random.choice((1, 2, 3, 4, 6))):

@@ -52,7 +52,7 @@ class RealAttack:
             admin.create_topics([NewTopic(name, 1, 1) for name in _TOPICS])
             topics = admin.describe_topics(_TOPICS[:2])
         words = Words([topic.name for topic in topics], [topic.topic_id for topic in topics])
-        self._plans = {who: Plan(f"{seed} {who.name}", who, words) for who in (Who.STRANGER, Who.USER)}
+        self._plans = {who: Plan(f"{seed} {who.name}", who, words) for who in (Who.UNAUTHENTICATED, Who.USER)}
 
     async def run(self, frames: int) -> None:
         """Sends this number of requests. :raises Exception: the well-behaved client was not served."""
@@ -73,7 +73,7 @@ class RealAttack:
     async def _visit_until(self, frames: int, numbers: Iterator[int]) -> None:
         while self.frames < frames:
             number = next(numbers)
-            who = Who.STRANGER if number % 3 == 0 else Who.USER
+            who = Who.UNAUTHENTICATED if number % 3 == 0 else Who.USER
             visit = self._plans[who].visit(number)
             self.frames += len(visit.frames)
             with suppress(OSError, asyncio.IncompleteReadError):

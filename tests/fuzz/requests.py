@@ -23,7 +23,7 @@ from klamm.broker.kafka.table import APIS, Api
 from klamm.proto.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 
 UNIQUE: Final = "unique-000"
-"""In a name, the sender replaces it by another text each time: strangers can make up any number of names."""
+"""In a name, the sender replaces it by another text each time: attackers can make up any number of names."""
 _EXTREMES: Final = 0.07
 _NULLS: Final = 0.15
 _LENGTHS: Final = (0, 1, 1, 1, 2, 3)

@@ -48,7 +48,7 @@ def _try_all(search: Search, tried: Visit, kind: str, who: Who, seed: int) -> bo
     try:
         under_attack(seed, attempts)
     except TargetDiedError as error:
-        return kind in map(kind_of, error.complaints)
+        return kind in map(kind_of, error.violations)
     raise ended[0]
 
 
@@ -59,8 +59,8 @@ async def _causes(target: Target, visit: Visit, kind: str, who: Who) -> bool:
     visitor.leave()
     await asyncio.sleep(0.01)
     target.check()
-    kinds = set(map(kind_of, target.complaints))
-    target.complaints.clear()
+    kinds = set(map(kind_of, target.violations))
+    target.violations.clear()
     return kind in kinds
 
 

@@ -1,6 +1,6 @@
 """The cluster under attack: a real controller and broker in one thread, with a simulated clock, disk and network.
 
-Attackers connect to the broker's listener without a network. Whatever a broker should never do is noted as a complaint.
+Attackers connect to the broker's listener without a network. Whatever a broker should never do is noted as a violation.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Target:
 
     def __init__(self, world: ClusterWorld) -> None:
         self.world = world
-        self.complaints: list[str] = []
+        self.violations: list[str] = []
         self.lines: Counter[str] = Counter()  # how often the nodes have logged what
         self.ends: deque[str] = deque(maxlen=10)  # why the listener has closed the last connections
         self._port = 1_000
@@ -120,30 +120,30 @@ class Target:
         names = [name for name in _TOPICS if name != NEIGHBOUR]
         return Words(names, [UUID(int=topics[name].topic_id.int) for name in names])
 
-    def complain(self, text: str) -> None:
+    def report_violation(self, text: str) -> None:
         """Notes what a broker should never do."""
-        self.complaints.append(f"{text}; {self.ends[-1]}" if text.startswith(REFUSED) else text)
+        self.violations.append(f"{text}; {self.ends[-1]}" if text.startswith(REFUSED) else text)
 
     def check(self) -> None:
         """Notes what the nodes have failed by."""
         for where, error in self.world.failures:
-            self.complain(f"{where}: {''.join(traceback.format_exception(error))}")
+            self.report_violation(f"{where}: {''.join(traceback.format_exception(error))}")
         self.world.failures.clear()
         if not self.world.brokers[1].running:
-            self.complain("the broker has ended")
+            self.report_violation("the broker has ended")
 
     # --- its clients -----------------------------------------------------------------------------------------
 
     def visitor(self, host: str = "10.0.3.1") -> Visitor:
         """Opens a connection."""
         self._port += 1
-        return Visitor(self._new_connection(), host, self._port, self.complain)
+        return Visitor(self._new_connection(), host, self._port, self.report_violation)
 
     def begin(self, visit: Visit, who: Who) -> Visitor:
         """Opens a connection, and sends what the client has to say."""
         visitor = self.visitor(f"10.0.3.{self._port % 200}")
         visitor.has_unread_responses = visit.has_unread_responses
-        if who is not Who.STRANGER:
+        if who is not Who.UNAUTHENTICATED:
             log_in(visitor, "admin" if who is Who.ADMIN else USER)
             if visit.is_exact and not visit.has_unread_responses:
                 visitor.expected, visitor.valid = expected_responses(visit.frames), visit.valid
@@ -152,12 +152,12 @@ class Target:
 
     def settled(self) -> str | None:
         """What is left of clients that have gone; None if nothing is."""
-        limits, strangers = self.listener.limits, self.listener.strangers
+        limits, unauthenticated = self.listener.limits, self.listener.unauthenticated
         others = [each for each in limits.connections if each is not self.neighbour.visitor.protocol]
         counts = {
             "connections": len(others),
-            "strangers": len(strangers),
-            "bytes of requests": limits._held_bytes + strangers._held_bytes,
+            "unauthenticated connections": len(unauthenticated),
+            "bytes of requests": limits._held_bytes + unauthenticated._held_bytes,
             "bytes of answers": self.context.unsent_responses.bytes,
         }
         left = [f"{count} {what}" for what, count in counts.items() if count]
@@ -248,11 +248,11 @@ class _Log:
         self._target.ends.append(message % arguments)
 
     def exception(self, message: str, *arguments: object) -> None:
-        self._target.complain(f"{message % arguments}\n{traceback.format_exc()}")
+        self._target.report_violation(f"{message % arguments}\n{traceback.format_exc()}")
 
 
 class _Watch(logging.Handler):
-    """Complains about errors in the log, and counts the other lines."""
+    """Reports errors in the log, and counts the other lines."""
 
     def __init__(self, target: Target) -> None:
         super().__init__()
@@ -262,7 +262,7 @@ class _Watch(logging.Handler):
         text = record.getMessage()
         if record.exc_info or record.levelno >= logging.ERROR:
             error = "".join(traceback.format_exception(*record.exc_info)) if record.exc_info else ""
-            self._target.complain(f"{text}\n{error}")
+            self._target.report_violation(f"{text}\n{error}")
         self._target.lines[str(record.msg)] += 1
 
 
@@ -296,7 +296,7 @@ def under_attack(seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) 
             while not task.done():
                 if not target.process.alive:
                     target.check()
-                    raise TargetDiedError(target.complaints)
+                    raise TargetDiedError(target.violations)
                 await asyncio.sleep(1)
             return task.result()
 
@@ -311,9 +311,9 @@ def under_attack(seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) 
 class TargetDiedError(Exception):
     """The broker's process has ended."""
 
-    def __init__(self, complaints: list[str]) -> None:
-        super().__init__("\n".join(complaints))
-        self.complaints = complaints
+    def __init__(self, violations: list[str]) -> None:
+        super().__init__("\n".join(violations))
+        self.violations = violations
 
 
 # --- users, rights and topics --------------------------------------------------------------------------------------

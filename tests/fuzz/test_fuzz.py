@@ -20,7 +20,7 @@ def test_no_request_harms_the_broker(who: Who) -> None:
     assert report.frames >= FRAMES
 
 
-def test_a_fault_is_found_and_told_by_the_shortest_request() -> None:
+def test_a_fault_is_found_and_reported_with_the_shortest_request() -> None:
     def heartbeat(request: Any, _: Any) -> Any:
         raise ValueError(f"a bug with {request.group_id}")
 

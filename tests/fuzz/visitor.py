@@ -26,7 +26,7 @@ Expected = tuple[int, int]
 class Visitor(asyncio.Transport):
     """What the event loop would call a transport. Give it to `connection_made`, then `send`."""
 
-    def __init__(self, protocol: SaslConnection, host: str, port: int, complain: Callable[[str], None]) -> None:
+    def __init__(self, protocol: SaslConnection, host: str, port: int, report_violation: Callable[[str], None]) -> None:
         super().__init__()
         self.protocol = protocol
         self.peer = f"{host}:{port}"
@@ -36,7 +36,7 @@ class Visitor(asyncio.Transport):
         self.has_unread_responses = False  # reads no answers
         self.has_ended = False
         self._address = host, port
-        self._complain = complain
+        self._report_violation = report_violation
         self._loop = asyncio.get_running_loop()
         self._unsent: deque[bytes] = deque()
         self._paused = False
@@ -65,7 +65,7 @@ class Visitor(asyncio.Transport):
             try:
                 protocol.buffer_updated(size)
             except Exception as error:  # noqa: BLE001  # the event loop would log it, and close the connection
-                self._complain(f"reading raised {error!r}")
+                self._report_violation(f"reading raised {error!r}")
                 self.abort()
 
     @property
@@ -87,7 +87,7 @@ class Visitor(asyncio.Transport):
             if self.expected and not (self.waits or self.has_unread_responses):
                 missing = [key for _, key in self.expected if key != PRODUCE_KEY]  # which may want no answer
                 if missing:
-                    self._complain(f"no answer to a request for API {missing[0]}")
+                    self._report_violation(f"no answer to a request for API {missing[0]}")
             self._closing = True
             self.protocol.eof_received()
             self._end(None)
@@ -110,7 +110,7 @@ class Visitor(asyncio.Transport):
         if not self._closing:
             self._closing = True
             if self.expected and self.expected[0][0] in self.valid and self.expected[0][1] != PRODUCE_KEY:
-                self._complain(f"{REFUSED}: API {self.expected[0][1]}")
+                self._report_violation(f"{REFUSED}: API {self.expected[0][1]}")
             self._loop.call_soon(self._end, None)
 
     def abort(self) -> None:
@@ -152,7 +152,7 @@ class Visitor(asyncio.Transport):
             size, correlation_id = _RESPONSE.unpack_from(data, position)
             end = position + 4 + size
             if size < 4 or end > len(data):
-                self._complain(f"an answer of {size} bytes, in {len(data) - position} that were written")
+                self._report_violation(f"an answer of {size} bytes, in {len(data) - position} that were written")
                 return
             self._take(correlation_id)
             if self.on_response is not None:
@@ -166,9 +166,9 @@ class Visitor(asyncio.Transport):
             if wanted == correlation_id:
                 return
             if key != PRODUCE_KEY:
-                self._complain(f"no answer to a request for API {key}, but one to a later request")
+                self._report_violation(f"no answer to a request for API {key}, but one to a later request")
                 return
-        self._complain("an answer that nobody waits for")
+        self._report_violation("an answer that nobody waits for")
 
 
 def expected_responses(frames: Sequence[bytes]) -> deque[Expected]:

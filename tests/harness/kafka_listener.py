@@ -53,8 +53,8 @@ class Serving:
 async def serving(context: BrokerContext, config: KafkaConfig = LISTEN) -> AsyncIterator[Serving]:
     """Listens on a free port, and stops the listener at the end.
 
-    Clients have all the time for a login, unless the test says otherwise. With the usual limit, a test that waits for a
-    stranger's connection to be closed would pass whatever the broker does.
+    Clients have all the time for a login, unless the test says otherwise. With the usual limit, a test that waits for
+    an unauthenticated connection to be closed would pass whatever the broker does.
     """
     if config.login_seconds_max == LISTEN.login_seconds_max:
         config = replace(config, login_seconds_max=3_600.0)

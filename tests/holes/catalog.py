@@ -113,8 +113,8 @@ OF_KLAMM: Final = (
         "set_limit(sasl.request_bytes_max",
     ),
     without_check(
-        "test_when_memory_for_strangers_is_short_those_go_who_hold_the_most",
-        "broker/kafka/strangers.py",
+        "test_when_memory_before_the_login_is_short_the_largest_holders_are_closed",
+        "broker/kafka/unauthenticated_limits.py",
         "self._held_bytes > self._bytes_max",
     ),
     Hole(

@@ -1,8 +1,8 @@
 """AddOffsetsToTxn (key 25), versions 0 to 4: a client will commit offsets of a group in its transaction.
 
-2    PRODUCER_FENCED
-3    flexible
-4    TRANSACTION_ABORTABLE (KIP-890)
+    2    PRODUCER_FENCED
+    3    flexible
+    4    TRANSACTION_ABORTABLE (KIP-890)
 
 Clients that know KIP-890 do not send it: the group coordinator does what is needed.
 """

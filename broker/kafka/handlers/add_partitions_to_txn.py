@@ -1,9 +1,9 @@
 """AddPartitionsToTxn (key 24), versions 0 to 5: names partitions before a producer writes to them in its transaction.
 
-2    PRODUCER_FENCED
-3    flexible
-4    several transactions; may only ask whether their partitions belong to them (KIP-890)
-5    TRANSACTION_ABORTABLE for a partition that does not
+    2    PRODUCER_FENCED
+    3    flexible
+    4    several transactions; may only ask whether their partitions belong to them (KIP-890)
+    5    TRANSACTION_ABORTABLE for a partition that does not
 
 Clients send versions 0 to 3, and none if they know KIP-890: then the leader of a partition adds the partition itself.
 Later versions are for the brokers of Apache Kafka; Klamm's have a gRPC service of their own.

@@ -1,9 +1,9 @@
 """CreateTopics (key 19), versions 2 to 7.
 
     4    -1 partitions or replicas stand for the broker's default (KIP-464)
-        5    flexible; partitions, replicas and settings in the response (KIP-525)
-        6    THROTTLING_QUOTA_EXCEEDED (KIP-599)
-        7    topic ids in the response (KIP-516)
+    5    flexible; partitions, replicas and settings in the response (KIP-525)
+    6    THROTTLING_QUOTA_EXCEEDED (KIP-599)
+    7    topic ids in the response (KIP-516)
 
 The controllers hold the rules (`controller/decisions/topics.py`). The response is written topic by topic, because each
 topic has about forty settings.

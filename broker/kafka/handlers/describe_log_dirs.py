@@ -2,8 +2,8 @@
 
     2    flexible
     3    an error for the whole response, which is never set
-        4    the size of the disk, and its free space (KIP-827)
-        5    whether the folder is cordoned, so that it gets no new logs (KIP-1066): it never is
+    4    the size of the disk, and its free space (KIP-827)
+    5    whether the folder is cordoned, so that it gets no new logs (KIP-1066): it never is
 
 A broker has one log folder. The response is written log by log, because tools often ask for all logs.
 """

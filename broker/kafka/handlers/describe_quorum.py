@@ -1,7 +1,7 @@
 """DescribeQuorum (key 55), versions 0 to 2: the state of the controllers' Raft quorum (KIP-595).
 
     1    when each voter last fetched, and was last caught up (KIP-836): not known here, always -1
-        2    error messages, and the addresses of the controllers (KIP-853)
+    2    error messages, and the addresses of the controllers (KIP-853)
 
 In Kafka's protocol the quorum is partition 0 of topic __cluster_metadata. Offsets are those of the Raft log. Observers
 are controllers without a vote. Brokers are none, because they read the metadata from any controller. The controllers

@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials (key 50), version 0 (KIP-554): which users can log in by SCRAM. Keys are never told."""
+"""DescribeUserScramCredentials (key 50), version 0 (KIP-554): which users can log in by SCRAM. Keys are never sent."""
 
 from __future__ import annotations
 

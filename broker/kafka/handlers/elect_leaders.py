@@ -1,7 +1,7 @@
 """ElectLeaders (key 43), versions 0 to 2: elects preferred leaders, or any leader for partitions without one.
 
     0    preferred leaders (KIP-183)
-        1    any leader, where there is none (KIP-460); an error for the whole response
+    1    any leader, where there is none (KIP-460); an error for the whole response
     2    flexible
 
 If the partitions are null, all partitions are meant, and the response leaves out those that need no election. The

@@ -1,9 +1,9 @@
 """EndTxn (key 26), versions 0 to 5: commits or aborts a producer's transaction (KIP-98).
 
-2    PRODUCER_FENCED
-3    flexible
-4    TRANSACTION_ABORTABLE (KIP-890)
-5    the response has the producer id and epoch for the next transaction (KIP-890)
+    2    PRODUCER_FENCED
+    3    flexible
+    4    TRANSACTION_ABORTABLE (KIP-890)
+    5    the response has the producer id and epoch for the next transaction (KIP-890)
 
 A commit after the time-out of the transaction does not get TRANSACTION_ABORTABLE, which stops Kafka Streams 4.3 and
 Flink's sink 5.0 for good. They go on after PRODUCER_FENCED, which newer releases of Kafka return here (KAFKA-20785).
@@ -46,7 +46,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     return make(
         context.schema.EndTxnResponse,
         throttle_time=NO_THROTTLE,
-        error_code=ErrorCode.INVALID_PRODUCER_ID_MAPPING if is_asked_back else _told(result.error, context),
+        error_code=ErrorCode.INVALID_PRODUCER_ID_MAPPING if is_asked_back else error_for_client(result.error, context),
         producer_id=result.producer_id,
         producer_epoch=result.producer_epoch,
     )
@@ -62,7 +62,7 @@ def _must_ask_for_its_epoch(abort: Any, result: ProducerResult, context: Request
     return not result.error and (result.producer_id, result.producer_epoch) != (abort.producer_id, abort.producer_epoch)
 
 
-def _told(error: ErrorCode, context: RequestContext) -> ErrorCode:
+def error_for_client(error: ErrorCode, context: RequestContext) -> ErrorCode:
     if error is ErrorCode.TRANSACTION_ABORTABLE:
         is_new = context.api_version >= _ABORTABLE_VERSION
         error = ErrorCode.PRODUCER_FENCED if is_new else ErrorCode.INVALID_PRODUCER_ID_MAPPING

@@ -56,7 +56,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     fetch, refused = _fetch_of(session.partitions, request, context)
     reader = broker.replica_manager.reader
     outcomes = reader.read(fetch)
-    news = None if refused else reader.wait_for_records(fetch, outcomes)
+    waiting = None if refused else reader.wait_for_records(fetch, outcomes)
 
     def written(outcomes: Sequence[FetchOutcome], refused: Mapping[int, FetchOutcome]) -> Parts:
         # Only the connection that has used up the quota is paused. Its client may have others.
@@ -68,7 +68,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
             outcomes = [outcome.without_records() for outcome in outcomes]
         return write_response(context, request, *session.response(_answered(session, outcomes, refused)))
 
-    if news is None:
+    if waiting is None:
         return written(outcomes, refused)
 
     def result(_: object) -> Parts:
@@ -79,7 +79,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
         now = replace(now, max_bytes=min(now.max_bytes, broker.unsent_responses.bytes_for_one))
         return written(reader.read(now), refused)
 
-    return Deferred(news, result)
+    return Deferred(waiting, result)
 
 
 def _fetch_of(

@@ -1,9 +1,9 @@
 """FindCoordinator (key 10), versions 0 to 6: finds the broker that coordinates a group or a transactional id.
 
-1    key types: groups and transactions; an error message
-3    flexible
-4    many keys in one request (KIP-699)
-6    key type 2, share groups (KIP-932)
+    1    key types: groups and transactions; an error message
+    3    flexible
+    4    many keys in one request (KIP-699)
+    6    key type 2, share groups (KIP-932)
 
 Requests for share groups get INVALID_REQUEST, as in Apache Kafka without a share coordinator. A client that needs them
 then fails at once, instead of retrying forever.

@@ -1,9 +1,9 @@
 """InitProducerId (key 22), versions 0 to 5: gives an idempotent or transactional producer its id and epoch (KIP-98).
 
-2    flexible
-3    the client's current producer id and epoch (KIP-360)
-4    PRODUCER_FENCED
-5    TRANSACTION_ABORTABLE (KIP-890)
+    2    flexible
+    3    the client's current producer id and epoch (KIP-360)
+    4    PRODUCER_FENCED
+    5    TRANSACTION_ABORTABLE (KIP-890)
 
 A client without a transactional id gets a new producer id with epoch 0, whatever id it had before, as in Apache Kafka:
 such a client raises its epoch on its own. With a transactional id, only the id's coordinator answers.

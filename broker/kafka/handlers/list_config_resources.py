@@ -1,7 +1,7 @@
 """ListConfigResources (key 74), versions 0 and 1: the names of all resources that have settings.
 
-0    only client metrics (KIP-714)
-1    any type (KIP-1142)
+    0    only client metrics (KIP-714)
+    1    any type (KIP-1142)
 
 Only topics and brokers are listed, because loggers, client metrics and groups have no settings of their own here.
 """

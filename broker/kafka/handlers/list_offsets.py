@@ -7,9 +7,9 @@
     6    flexible
     7    timestamp -3: the record with the largest timestamp (KIP-734)
     8    timestamp -4: the earliest offset on the local disk (KIP-405), which here is the log start offset
-        9    timestamp -5: the last offset in tiered storage (KIP-1005), of which there is none
-        10   time-out, for tiered storage; not needed here
-        11   timestamp -6: the first offset not yet in tiered storage (KIP-1023), of which there is none
+    9    timestamp -5: the last offset in tiered storage (KIP-1005), of which there is none
+    10   time-out, for tiered storage; not needed here
+    11   timestamp -6: the first offset not yet in tiered storage (KIP-1023), of which there is none
 
 Version 0, with several offsets for each partition, is not supported, as in Apache Kafka 4.
 """

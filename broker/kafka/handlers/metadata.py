@@ -1,7 +1,7 @@
 """Metadata (key 3), versions 0 to 13: the brokers, and the leaders and replicas of topics.
 
     0    an empty list of topics stands for all topics; replicas that are not alive are left out
-        1    null stands for all topics, an empty list for none; controller id, rack, internal topics
+    1    null stands for all topics, an empty list for none; controller id, rack, internal topics
     2    cluster id
     3    throttle time
     4    automatic creation may be forbidden (KIP-204)
@@ -11,8 +11,8 @@
     8    authorized operations (KIP-430); those of the cluster only up to version 10
     9    flexible
     10   topic ids in the response (KIP-516)
-        12   topics requested by id; if one is, topics requested by name are ignored
-        13   an error for the whole response (KIP-1102), which is never set
+    12   topics requested by id; if one is, topics requested by name are ignored
+    13   an error for the whole response (KIP-1102), which is never set
 
 If the request creates a missing topic, the response still says UNKNOWN_TOPIC_OR_PARTITION, as in Apache Kafka: clients
 that have just deleted the topic rely on that, and others retry. Unlike in Apache Kafka, the topic usually exists by the

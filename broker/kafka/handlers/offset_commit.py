@@ -1,12 +1,12 @@
 """OffsetCommit (key 8), versions 2 to 10: stores the offsets up to which a group has read.
 
-2    a retention time for these offsets, or -1 for the broker's (until version 4, KIP-211)
-3    throttle time
-6    leader epochs (KIP-320)
-7    group.instance.id (KIP-345)
-8    flexible
-9    members of KIP-848; an unknown group gets GROUP_ID_NOT_FOUND, and in older versions ILLEGAL_GENERATION
-10   topics by id (KIP-848)
+    2    a retention time for these offsets, or -1 for the broker's (until version 4, KIP-211)
+    3    throttle time
+    6    leader epochs (KIP-320)
+    7    group.instance.id (KIP-345)
+    8    flexible
+    9    members of KIP-848; an unknown group gets GROUP_ID_NOT_FOUND, and in older versions ILLEGAL_GENERATION
+    10   topics by id (KIP-848)
 
 Versions 0 and 1 (ZooKeeper, commit timestamps) are not supported, as in Apache Kafka 4.
 """

@@ -1,13 +1,13 @@
 """OffsetFetch (key 9), versions 1 to 10: the offsets that groups have committed.
 
-2    null topics stand for all committed offsets; one error for the whole group instead of one for each partition
-3    throttle time
-5    leader epochs (KIP-320)
-6    flexible
-7    require_stable: wait until pending offsets are committed (KIP-447)
-8    many groups in one request (KIP-709)
-9    member id and epoch are checked (KIP-848)
-10   topics by id (KIP-848)
+    2    null topics stand for all committed offsets; one error for the whole group instead of one for each partition
+    3    throttle time
+    5    leader epochs (KIP-320)
+    6    flexible
+    7    require_stable: wait until pending offsets are committed (KIP-447)
+    8    many groups in one request (KIP-709)
+    9    member id and epoch are checked (KIP-848)
+    10   topics by id (KIP-848)
 
 Version 0 (ZooKeeper) is not supported, as in Apache Kafka 4. A partition without a committed offset gets -1 and no
 error, even if its topic does not exist. An offset that was committed for a deleted topic of the same name does not

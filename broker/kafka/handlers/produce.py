@@ -228,7 +228,7 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
         for index, start, end in topic.partitions:
             outcome = refusal or _validate_batch(frame, start, end, version, transaction)
             if outcome is None and name in INTERNAL_TOPICS:
-                outcome = _complaint_about_internal(frame, start)
+                outcome = _validate_internal_batch(frame, start)
             refused.append(outcome)
             if outcome is None:
                 accepted.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
@@ -238,8 +238,8 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
     if isinstance(outcomes, list):
         if transaction is None or not must_be_explained(outcomes, context):
             return _response(context, request, names, refused, outcomes)
-        told = asyncio.ensure_future(explained(outcomes, accepted, transaction, context))
-        return Deferred(told, partial(_response, context, request, names, refused), holds_frame=True)
+        explaining = asyncio.ensure_future(explained(outcomes, accepted, transaction, context))
+        return Deferred(explaining, partial(_response, context, request, names, refused), holds_frame=True)
     return Deferred(
         outcomes, partial(_response, context, request, names, refused), appender.holds(accepted, transaction)
     )
@@ -269,7 +269,7 @@ def _name_of_replicas(topic: Topic, context: RequestContext) -> str:
     return ""
 
 
-def _complaint_about_internal(frame: bytearray, start: int) -> ProduceOutcome | None:
+def _validate_internal_batch(frame: bytearray, start: int) -> ProduceOutcome | None:
     """Refuses slow-to-check batches for internal topics: the records of coordinators must not wait behind them."""
     header = parse_header(frame, start)
     if header.compression or header.record_count > IN_LINE_RECORDS_MAX:

@@ -1,9 +1,9 @@
 """TxnOffsetCommit (key 28), versions 0 to 5: commits offsets in a transaction. They count once it is committed.
 
-2    leader epochs (KIP-320)
-3    flexible; clients say which member they are, and members of an earlier generation are refused (KIP-447)
-4    TRANSACTION_ABORTABLE in place of INVALID_TXN_STATE, after which producers give up (KIP-890)
-5    the broker adds the group to the transaction; until then, clients do so with AddOffsetsToTxn (KIP-890)
+    2    leader epochs (KIP-320)
+    3    flexible; clients say which member they are, and members of an earlier generation are refused (KIP-447)
+    4    TRANSACTION_ABORTABLE in place of INVALID_TXN_STATE, after which producers give up (KIP-890)
+    5    the broker adds the group to the transaction; until then, clients do so with AddOffsetsToTxn (KIP-890)
 
 Producers older than version 2 may crash at COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296). They get
 COORDINATOR_NOT_AVAILABLE.
@@ -60,7 +60,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             connection=context.connection,
         )
     )
-    errors = (_told(error, version) for error in result.errors)
+    errors = (error_for_client(error, version) for error in result.errors)
     return schema.TxnOffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(
@@ -78,7 +78,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-def _told(error: ErrorCode, version: int) -> ErrorCode:
+def error_for_client(error: ErrorCode, version: int) -> ErrorCode:
     if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < _LOADING_VERSION:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
     if error in (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING):

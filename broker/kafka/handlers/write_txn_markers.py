@@ -1,6 +1,6 @@
 """WriteTxnMarkers (key 27), versions 1 and 2: ends a producer's transaction in partitions that this broker leads.
 
-2    the transaction version (KIP-1228)
+    2    the transaction version (KIP-1228)
 
 Coordinators of Apache Kafka use it; Klamm's have a gRPC service of their own. It is here for operators, who end hanging
 transactions with `kafka-transactions.sh abort` (KIP-664).

@@ -43,7 +43,7 @@ def test_listeners_have_free_names_and_their_own_protection() -> None:
 
 
 @pytest.mark.parametrize(
-    ("host", "protocols", "is_told"),
+    ("host", "protocols", "is_warned"),
     [
         ("10.0.0.1", "CLIENTS:SASL_SSL", True),
         ("10.0.0.1", "CLIENTS:SASL_SSL,GRPC:PLAINTEXT", False),
@@ -51,12 +51,12 @@ def test_listeners_have_free_names_and_their_own_protection() -> None:
         ("10.0.0.1", "CLIENTS:PLAINTEXT", False),
     ],
 )
-def test_a_broker_tells_of_a_door_that_was_left_open(host: str, protocols: str, is_told: bool) -> None:
+def test_a_broker_warns_of_a_listener_that_was_left_open(host: str, protocols: str, is_warned: bool) -> None:
     key_store = "ssl.keystore.location=/k.pem\n" if "SSL" in protocols else ""
     found = config(
         f"listeners=GRPC://{host}:1,CLIENTS://10.0.0.1:2\nlistener.security.protocol.map={protocols}\n{key_store}"
     )
-    assert any("add GRPC:SASL_SSL" in remark for remark in found.remarks) is is_told
+    assert any("add GRPC:SASL_SSL" in remark for remark in found.remarks) is is_warned
 
 
 def test_a_certificate_is_a_login_too_and_any_port_can_be_forgotten() -> None:

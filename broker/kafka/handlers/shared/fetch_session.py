@@ -1,7 +1,7 @@
 """Incremental fetch sessions (KIP-227), with the rules of Apache Kafka's FetchSession. Pure.
 
 A consumer lists its partitions once. Later requests name only what changed, and responses leave out partitions without
-news. The request decides which context it gets:
+changes. The request decides which context it gets:
 
     session id   epoch   context
     any          -1      sessionless; closes the named session, if any
@@ -50,7 +50,7 @@ def next_epoch(epoch: int) -> int:
 
 
 class CachedPartition:
-    """What a session requests from one partition, and what its client was last told."""
+    """What a session requests from one partition, and what its client was last sent."""
 
     __slots__ = ("high_watermark", "log_start_offset", "wanted")
 
@@ -60,17 +60,17 @@ class CachedPartition:
         self.log_start_offset: int | None = None
 
     def take(self, outcome: FetchOutcome) -> bool:
-        """Remembers the outcome. True if it contains news for the client."""
-        news = bool(outcome.records) or outcome.is_urgent
+        """Remembers the outcome. True if it has changed for the client."""
+        has_changed = bool(outcome.records) or outcome.is_urgent
         if outcome.high_watermark != self.high_watermark:
-            news = True
+            has_changed = True
             self.high_watermark = outcome.high_watermark
         if outcome.log_start_offset != self.log_start_offset:
-            news = True
+            has_changed = True
             self.log_start_offset = outcome.log_start_offset
         if outcome.error:
             self.high_watermark = None  # so that the partition is included again after the error
-        return news
+        return has_changed
 
 
 class FetchSession:
@@ -101,16 +101,16 @@ class FetchSession:
 
     def take(self, answered: Sequence[Answered]) -> list[Answered]:
         """The partitions to include in the response. Those with records move to the end, so that each gets served."""
-        told = []
+        changed = []
         for partition, outcome in answered:
             key = partition_key(partition)
             cached = self.partitions.get(key)
             if cached is None or not cached.take(outcome):
                 continue
-            told.append((partition, outcome))
+            changed.append((partition, outcome))
             if outcome.records:
                 self.partitions[key] = self.partitions.pop(key)
-        return told
+        return changed
 
 
 class FetchContext:
@@ -190,7 +190,7 @@ class FetchSessions:
     def _open(
         self, answered: Sequence[Answered], uses_topic_ids: bool, now_ms: int, owner: str
     ) -> tuple[ErrorCode, int, Sequence[Answered]]:
-        if not self._make_room(len(answered), now_ms):
+        if not self._evict_for(len(answered), now_ms):
             return ErrorCode.NONE, NO_SESSION, answered
         session_id = self._new_id()
         while session_id in self._sessions or not 0 < session_id < 2**31:
@@ -202,7 +202,7 @@ class FetchSessions:
         self._touch(session, now_ms)
         return ErrorCode.NONE, session_id, answered
 
-    def _make_room(self, size: int, now_ms: int) -> bool:
+    def _evict_for(self, size: int, now_ms: int) -> bool:
         """True if a session with `size` partitions may open. If needed, evicts a stale or a smaller session."""
         if self._sessions_max <= 0 or self.partition_count + size > CACHED_PARTITIONS_MAX:
             return False

@@ -58,5 +58,5 @@ async def explained(
     [why] = await context.broker.membership.check(question)
     if why not in _EXPLAINED:
         return outcomes
-    told = ProduceOutcome(_EXPLAINED[why], _EXPLAINED[why].message)
-    return [told if outcome.error is _OUTDATED else outcome for outcome in outcomes]
+    replacement = ProduceOutcome(_EXPLAINED[why], _EXPLAINED[why].message)
+    return [replacement if outcome.error is _OUTDATED else outcome for outcome in outcomes]

@@ -63,7 +63,7 @@ class World:
 def test_who_loses_the_right_while_the_group_rebalances_learns_nothing_about_it() -> None:
     async def main() -> None:
         joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
-        for call, request, told in (
+        for call, request, result in (
             ("join", classic_groups.join("m"), joined),
             ("sync", classic_groups.sync(joined), SyncResult(ErrorCode.NONE, assignment=b"partitions")),
         ):
@@ -72,7 +72,7 @@ def test_who_loses_the_right_while_the_group_rebalances_learns_nothing_about_it(
             await asyncio.sleep(0)
             assert len(world.asked) == 1
             world.change(GROUP, removed=True)
-            world.response.set_result(told)
+            world.response.set_result(result)
             response = await waiting
             assert (response.error, getattr(response, "assignment", b"")) == (REFUSED, b"")
 

@@ -370,13 +370,13 @@ def test_who_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.
 
     async def test(served: Serving) -> None:
         unsent = served.listener.broker.unsent_responses
-        with socket.socket() as deaf:
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            deaf.connect((HOST, served.port))
-            deaf.setblocking(False)
+        with socket.socket() as slow_reader:
+            slow_reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            slow_reader.connect((HOST, served.port))
+            slow_reader.setblocking(False)
             frame = encode_header(16, 0, 1, None, flexible=False)
             for _ in range(1000):
-                deaf.send(struct.pack(">i", len(frame)) + frame)
+                slow_reader.send(struct.pack(">i", len(frame)) + frame)
             await soon(lambda: unsent.bytes > 0)
             async with served.client() as other:
                 await other.call("api_versions", 0)
@@ -401,11 +401,11 @@ def test_an_answer_that_comes_while_others_are_not_read_counts_too(monkeypatch: 
             encode_header(3, 0, 2, None, flexible=False) + bytes(4),
         )
         requests = b"".join(struct.pack(">i", len(frame)) + frame for frame in frames)
-        with socket.socket() as deaf:
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            deaf.connect((HOST, served.port))
+        with socket.socket() as slow_reader:
+            slow_reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            slow_reader.connect((HOST, served.port))
             while True:
-                deaf.sendall(requests)
+                slow_reader.sendall(requests)
                 parked = await begun.get()
                 if unsent.bytes:  # it began before the answer ahead of it exceeded the limit
                     break
@@ -437,11 +437,11 @@ def test_of_many_who_do_not_read_those_go_who_have_read_nothing_for_longest() ->
         with ExitStack() as stack:
             peers = []
             for _ in range(12):
-                deaf = stack.enter_context(socket.socket())
-                deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-                deaf.connect((HOST, served.port))
-                peers.append("{}:{}".format(*deaf.getsockname()))
-                deaf.sendall(requests)
+                slow_reader = stack.enter_context(socket.socket())
+                slow_reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+                slow_reader.connect((HOST, served.port))
+                peers.append("{}:{}".format(*slow_reader.getsockname()))
+                slow_reader.sendall(requests)
                 await soon(
                     lambda: (
                         peers[-1] in {each.peer for each in listener.limits.connections if each.has_unread_responses()}

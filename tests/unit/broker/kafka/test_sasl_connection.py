@@ -1,10 +1,9 @@
-"""Logins over real sockets: what strangers get, what a login changes, and what never happens without one."""
+"""Logins over real sockets: what unauthenticated clients get, and what a login changes."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import struct
 import time
 from collections.abc import Awaitable, Callable
@@ -22,7 +21,7 @@ from harness.kafka_listener import HOST, Serving, handlers, run_as_a_broker_does
 from harness.kafka_messages import hostile
 from harness.metadata_cluster import MetadataCluster
 from kafka.net.sasl.scram import ScramClient
-from klamm.broker.kafka import sasl_connection, strangers
+from klamm.broker.kafka import sasl_connection, unauthenticated_limits
 from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
@@ -143,7 +142,7 @@ def test_old_clients_send_tokens_without_requests(requests: Requests) -> None:
     assert requests.principals == ["User:ann"]
 
 
-# --- strangers -------------------------------------------------------------------------------------------------
+# --- before the login ------------------------------------------------------------------------------------------
 
 
 def test_nothing_but_a_login_is_answered_before_it(requests: Requests) -> None:
@@ -279,29 +278,29 @@ def test_a_large_request_is_refused_until_the_login_is_done(requests: Requests) 
     assert requests.principals == ["User:ann"]
 
 
-def test_strangers_are_few_per_address_and_those_logged_in_do_not_count() -> None:
+def test_the_limit_per_address_counts_only_unauthenticated_connections() -> None:
     async def test(served: Serving) -> None:
         async with AsyncExitStack() as stack:
             for _ in range(5):
                 assert not (await log_in(await stack.enter_async_context(served.client()))).error_code
             waiting = [await stack.enter_async_context(served.client()) for _ in range(2)]
-            await soon(lambda: len(served.listener.strangers) == 2)
+            await soon(lambda: len(served.listener.unauthenticated) == 2)
             assert await (await stack.enter_async_context(served.client())).is_closed()
             for client in waiting:
                 assert not (await log_in(client)).error_code
-        await soon(lambda: len(served.listener.strangers) == 0)
+        await soon(lambda: len(served.listener.unauthenticated) == 0)
 
-    run(test, strangers_per_ip_max=2)
+    run(test, unauthenticated_per_ip_max=2)
 
 
-def test_a_stranger_who_does_not_log_in_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connection_that_does_not_log_in_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client, served.client() as other:
             await log_in(other)
             assert await client.is_closed()
             assert (await other.call("api_versions", 0)).error_code == ErrorCode.NONE
 
-    monkeypatch.setattr(strangers, "_SWEEP_SECONDS", 0.05)
+    monkeypatch.setattr(unauthenticated_limits, "_SWEEP_SECONDS", 0.05)
     run(test, login_seconds_max=0.2)
 
 
@@ -311,29 +310,29 @@ def test_the_time_for_a_login_begins_when_the_broker_reads(monkeypatch: pytest.M
             clients = [await stack.enter_async_context(served.client()) for _ in range(12)]
             assert not (await log_in(clients[-1])).error_code  # has to wait for two seconds
 
-    monkeypatch.setattr(strangers, "_SWEEP_SECONDS", 0.05)
+    monkeypatch.setattr(unauthenticated_limits, "_SWEEP_SECONDS", 0.05)
     run(test, login_seconds_max=1.0, connection_rate_max=1)
 
 
-def test_when_memory_for_strangers_is_short_those_go_who_hold_the_most(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_when_memory_before_the_login_is_short_the_largest_holders_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as modest, served.client() as greedy, served.client() as other:
             modest.send_bytes(struct.pack(">i", 30_000) + bytes(20_000))
-            await soon(lambda: served.listener.strangers._held_bytes > 0)
+            await soon(lambda: served.listener.unauthenticated._held_bytes > 0)
             greedy.send_bytes(struct.pack(">i", 300_000) + bytes(200_000))
             assert await greedy.is_closed()
             assert not (await log_in(other)).error_code
-            assert len(served.listener.strangers) == 1
+            assert len(served.listener.unauthenticated) == 1
 
-    monkeypatch.setattr(strangers.Strangers.__init__, "__defaults__", (10.0, 100_000))
+    monkeypatch.setattr(unauthenticated_limits.UnauthenticatedLimits.__init__, "__defaults__", (10.0, 100_000))
     run(test)
 
 
 @pytest.fixture
 def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turns of the event loop count as short, and so do pauses, however slow the machine is."""
-    monkeypatch.setattr(strangers, "_SHARE", 0)
-    monkeypatch.setattr(strangers, "_PAUSE", 1e9)
+    monkeypatch.setattr(unauthenticated_limits, "_SHARE", 0)
+    monkeypatch.setattr(unauthenticated_limits, "_PAUSE", 1e9)
 
 
 @pytest.mark.usefixtures("short_turns")
@@ -350,7 +349,7 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
                 client = await stack.enter_async_context(served.client())
                 await log_in(client)
                 others = [await stack.enter_async_context(served.client()) for _ in range(60)]
-                await soon(lambda: len(served.listener.strangers) == 60)
+                await soon(lambda: len(served.listener.unauthenticated) == 60)
                 for each in others:
                     each.send("sasl_handshake", 1, mechanism="PLAIN")
                 await heartbeat(client)
@@ -361,10 +360,10 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
     run(test)
 
 
-def test_strangers_take_turns_and_those_who_have_begun_a_login_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unauthenticated_connections_take_turns_and_begun_logins_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr(time, "perf_counter", lambda: 0.0)
-        waiting, order = strangers.Strangers(per_ip_max=1), list[int]()
+        waiting, order = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1), list[int]()
         for number in range(6):
             waiting.wait_for_turn(partial(order.append, number), has_begun=number in (3, 5))
         for turns in range(1, 7):
@@ -375,13 +374,13 @@ def test_strangers_take_turns_and_those_who_have_begun_a_login_go_first(monkeypa
 
 
 def test_a_turn_does_not_last_until_the_event_loops_clock_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That of uvloop counts whole milliseconds, in which ten strangers would be served."""
+    """That of uvloop counts whole milliseconds, in which ten connections would be served."""
 
     async def test() -> None:
         served, now = list[None](), [0.00099]
         monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: int(now[0] * 1000) / 1000)
         monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = strangers.Strangers(per_ip_max=1)
+        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
 
         def serve() -> None:
             now[0] += 0.0001
@@ -396,11 +395,11 @@ def test_a_turn_does_not_last_until_the_event_loops_clock_ticks(monkeypatch: pyt
     asyncio.run(test())
 
 
-def test_only_a_stranger_that_comes_alone_is_served_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_lone_unauthenticated_connection_is_served_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         served, now = list[int](), [1.0]
         monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = strangers.Strangers(per_ip_max=1)
+        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
 
         def serve(byte_count: int) -> None:
             now[0] += 0.001
@@ -419,41 +418,14 @@ def test_only_a_stranger_that_comes_alone_is_served_at_once(monkeypatch: pytest.
     asyncio.run(test())
 
 
-@pytest.mark.parametrize("alone", [True, False])
-@pytest.mark.parametrize(("kept_seconds", "offers_expected"), [(0.0001, 100), (0.004, 3)])
-def test_the_processor_is_offered_after_each_stranger_unless_others_keep_it(
-    monkeypatch: pytest.MonkeyPatch, alone: bool, kept_seconds: float, offers_expected: int
-) -> None:
-    async def test() -> None:
-        offers, now = list[None](), [0.0]
-
-        def sched_yield() -> None:
-            now[0] += kept_seconds
-            offers.append(None)
-
-        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        monkeypatch.setattr(os, "sched_yield", sched_yield)
-        waiting = strangers.Strangers(per_ip_max=1)
-        for _ in range(100):
-            now[0] += 0.001
-            if alone:
-                assert waiting.served_at_once(lambda _: None, 1)
-            else:
-                waiting.wait_for_turn(lambda: None, has_begun=False)
-                await asyncio.sleep(0)
-        assert len(offers) == offers_expected
-
-    asyncio.run(test())
-
-
 @pytest.mark.parametrize("seconds_each", [0.0001, 0.002])
-def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch, seconds_each: float) -> None:
+def test_logins_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch, seconds_each: float) -> None:
     """With only a few of them in each turn, 400 clients could not log in within their time beside 100 producers."""
 
     async def test() -> None:
         served, now = list[None](), [0.0]
         monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = strangers.Strangers(per_ip_max=1)
+        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
 
         def serve() -> None:
             now[0] += seconds_each
@@ -469,7 +441,7 @@ def test_strangers_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPa
     asyncio.run(test())
 
 
-def test_a_stranger_has_only_a_few_requests() -> None:
+def test_an_unauthenticated_connection_has_only_a_few_requests() -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
             for _ in range(sasl_connection.REQUESTS_BEFORE_LOGIN_MAX):
@@ -481,7 +453,7 @@ def test_a_stranger_has_only_a_few_requests() -> None:
     run(test)
 
 
-def test_little_is_read_from_a_stranger_at_once() -> None:
+def test_little_is_read_at_once_before_the_login() -> None:
     """Cutting what was read into requests does not wait for a turn."""
 
     async def test(served: Serving) -> None:
@@ -496,9 +468,11 @@ def test_little_is_read_from_a_stranger_at_once() -> None:
     run(test)
 
 
-def test_a_stranger_waits_for_a_turn_only_with_a_whole_request(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_whole_request(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def test(served: Serving) -> None:
-        waiting, turns = served.listener.strangers, list[bool]()
+        waiting, turns = served.listener.unauthenticated, list[bool]()
         wait_for_turn = waiting.wait_for_turn
 
         def noting(serve: Callable[[], None], *, has_begun: bool) -> None:
@@ -506,7 +480,7 @@ def test_a_stranger_waits_for_a_turn_only_with_a_whole_request(monkeypatch: pyte
             wait_for_turn(serve, has_begun=has_begun)
 
         monkeypatch.setattr(waiting, "wait_for_turn", noting)
-        monkeypatch.setattr(waiting, "served_at_once", lambda *_: False)  # as beside other strangers
+        monkeypatch.setattr(waiting, "served_at_once", lambda *_: False)  # as beside other logins
         frame = struct.pack(">ihhih", 10, 18, 0, 7, -1)
         async with served.client() as client:
             client.send_bytes(frame[:-1])
@@ -567,7 +541,7 @@ PRODUCE = b"\0\0\0\x08\0\0\0\1\xff\xff"
 
 @pytest.mark.parametrize("state", ["missing", "pending", "renewed", "expired"])
 def test_a_produce_that_is_left_behind_needs_a_login(state: str, requests: Requests) -> None:
-    """A connection that ends carries out the produces it has sent, which `acks=0` relies on. Not those of strangers."""
+    """A connection that ends carries out the produces it has sent, which `acks=0` relies on. Only after a login."""
 
     async def test(served: Serving) -> None:
         async with served.client() as client:
@@ -641,8 +615,8 @@ def test_hostile_bytes_in_a_login_harm_nobody(requests: Requests, caplog: pytest
         for before, good in enumerate(whole):
             frames = hostile(good, random, 150)
             await asyncio.gather(*(attack(served, before, frame) for frame in frames))
-        await soon(lambda: not served.listener.limits.connections and not len(served.listener.strangers))
-        assert served.listener.limits._held_bytes == served.listener.strangers._held_bytes == 0
+        await soon(lambda: not served.listener.limits.connections and not len(served.listener.unauthenticated))
+        assert served.listener.limits._held_bytes == served.listener.unauthenticated._held_bytes == 0
         async with served.client() as client:
             assert not (await log_in(client)).error_code
 

@@ -1,4 +1,4 @@
-"""TLS at a Kafka listener: handshakes, users by certificate, and what strangers cannot do."""
+"""TLS at a Kafka listener: handshakes, users by certificate, and what unauthenticated clients cannot do."""
 
 from __future__ import annotations
 
@@ -175,7 +175,7 @@ def test_handshakes_are_few_per_address_and_end_soon(
                 assert (await client.call("api_versions", 0)).error_code == ErrorCode.NONE
 
     monkeypatch.setattr(tls_acceptor, "HANDSHAKE_SECONDS_MAX", 0.5)
-    run(test, ListenerSecurity(tls_of(authority)), strangers_per_ip_max=2)
+    run(test, ListenerSecurity(tls_of(authority)), unauthenticated_per_ip_max=2)
 
 
 def test_a_client_counts_once_while_its_handshake_becomes_a_login(authority: CertificateAuthority) -> None:
@@ -185,7 +185,7 @@ def test_a_client_counts_once_while_its_handshake_becomes_a_login(authority: Cer
                 assert (await client.call("api_versions", 0)).error_code == ErrorCode.NONE
             await soon(lambda: not served.listener.limits.connections)
 
-    run(test, ListenerSecurity(tls_of(authority), SaslConfig()), strangers_per_ip_max=1)
+    run(test, ListenerSecurity(tls_of(authority), SaslConfig()), unauthenticated_per_ip_max=1)
 
 
 def test_new_certificates_need_no_restart(

@@ -94,7 +94,7 @@ def test_who_does_not_log_in_in_time_is_disconnected(host: str) -> None:
     run(ConnectionWatch(GrpcLimits(), has_logins=True), test, host)
 
 
-def test_of_too_many_strangers_of_an_address_the_oldest_are_disconnected() -> None:
+def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_closed() -> None:
     async def test(watched: Watched) -> None:
         old = [await watched.connect() for _ in range(2)]
         await watched.look()
@@ -102,7 +102,7 @@ def test_of_too_many_strangers_of_an_address_the_oldest_are_disconnected() -> No
         await watched.look()
         await watched.only_closed(old, staying)
 
-    run(ConnectionWatch(GrpcLimits(strangers_per_ip_max=2), has_logins=True), test)
+    run(ConnectionWatch(GrpcLimits(unauthenticated_per_ip_max=2), has_logins=True), test)
 
 
 def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:

@@ -36,7 +36,17 @@ from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.transport.channels import client_channel
-from unit.broker.rpc.test_logins import PASSWORD, SASL, USER, Served, Stranger, login_of, refusal, run, token_of
+from unit.broker.rpc.test_logins import (
+    PASSWORD,
+    SASL,
+    USER,
+    Served,
+    UnauthenticatedCall,
+    login_of,
+    refusal,
+    run,
+    token_of,
+)
 
 
 def test_a_login_that_ends_while_a_response_is_sent_does_not_break_the_sending() -> None:
@@ -85,7 +95,7 @@ def test_what_was_read_before_a_login_ends_is_answered_after_it() -> None:
 
     async def main(_: VirtualLoop) -> None:
         logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
-        call: Any = Stranger("10.0.0.1")
+        call: Any = UnauthenticatedCall("10.0.0.1")
         responses = LoginGuard(logins)._stream(serve, is_single=False)(ask(), call)
         assert await anext(responses) == "before"
         with pytest.raises(PermissionError, match="UNAVAILABLE"):
@@ -98,12 +108,12 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
     """It must not look like a fault of the broker, with a traceback in the log."""
     has_ended = False
 
-    class ToldToLogIn(Exception):
+    class LoginRequired(Exception):
         pass
 
     async def admit(*_: Any, **__: Any) -> tuple[str, float]:
         if has_ended:
-            raise ToldToLogIn
+            raise LoginRequired
         return USER, 60.0
 
     async def read() -> DescribeClusterRequest:
@@ -116,7 +126,7 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
 
     logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
     call: Any = SimpleNamespace(read=read, add_done_callback=lambda _: None)
-    with pytest.raises(ToldToLogIn):
+    with pytest.raises(LoginRequired):
         asyncio.run(cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call)))
 
 
@@ -131,7 +141,9 @@ def test_a_stream_whose_login_ends_before_it_is_served_is_told_to_log_in() -> No
     async def main(_: VirtualLoop) -> None:
         logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
         with pytest.raises(PermissionError, match="UNAVAILABLE"):
-            await anext(LoginGuard(logins)._stream(serve, is_single=False)(None, cast(Any, Stranger("10.0.0.1"))))
+            await anext(
+                LoginGuard(logins)._stream(serve, is_single=False)(None, cast(Any, UnauthenticatedCall("10.0.0.1")))
+            )
 
     run_virtual(main)
 
@@ -152,7 +164,7 @@ def test_an_idle_stream_ends_at_once_with_its_login() -> None:
 
     async def main(_: VirtualLoop) -> None:
         logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
-        call: Any = Stranger("10.0.0.1")
+        call: Any = UnauthenticatedCall("10.0.0.1")
         responses = LoginGuard(logins)._stream(serve, is_single=False)(ask(), call)
         assert await anext(responses) == "first"
         async with asyncio.timeout(61):
@@ -354,7 +366,7 @@ def test_a_call_is_overdue_after_its_login_unless_the_broker_is_at_work_on_it(is
 
     async def main(_: VirtualLoop) -> None:
         expelled: list[str] = []
-        call: Any = Stranger("10.0.0.1")
+        call: Any = UnauthenticatedCall("10.0.0.1")
         call.read = read
         guard = LoginGuard(cast(Any, SimpleNamespace(admit=admit, watch=lambda _: lambda: False)), expelled.append)
         serving = asyncio.ensure_future(guard._call(serve, is_single=True)(None, call))

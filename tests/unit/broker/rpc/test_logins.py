@@ -201,7 +201,7 @@ def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
         login = GrpcLogins(security, MetadataImage.empty, FakeClock(), submit)
         message = LoginMessage("OAUTHBEARER", f"n,,\1auth=Bearer {provider.token('bob')}\1\1".encode())
         with pytest.raises(PermissionError, match="UNAVAILABLE"):
-            await login.log_in(cast(Any, Stranger("10.0.0.1", message)))
+            await login.log_in(cast(Any, UnauthenticatedCall("10.0.0.1", message)))
 
     asyncio.run(main())
 
@@ -299,7 +299,7 @@ def test_no_call_is_carried_out_without_a_valid_token(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("method", ["DescribeCluster", "Login"])
-def test_nothing_is_read_from_a_stranger(method: str, tmp_path: Path) -> None:
+def test_nothing_is_read_from_an_unauthenticated_client(method: str, tmp_path: Path) -> None:
     async def test(served: Served) -> None:
         async with client_channel(served.address) as channel:
             # A call with a single request, which begins without it: the answer comes all the same.
@@ -337,7 +337,7 @@ def test_a_refused_request_is_not_kept(tmp_path: Path) -> None:
         gc.enable()
 
 
-class Stranger:
+class UnauthenticatedCall:
     """gRPC's context of a call from an address."""
 
     def __init__(self, host: str, message: LoginMessage = GUESS) -> None:
@@ -360,7 +360,7 @@ def test_one_address_cannot_keep_others_from_logging_in() -> None:
 
         async def guess(host: str) -> str:
             with pytest.raises(PermissionError) as refused:
-                await login.log_in(cast(Any, Stranger(host, LoginMessage("SCRAM-SHA-512", b"guess"))))
+                await login.log_in(cast(Any, UnauthenticatedCall(host, LoginMessage("SCRAM-SHA-512", b"guess"))))
             return str(refused.value)
 
         *many, other = await asyncio.gather(*map(guess, ["10.0.0.1"] * logins.LOGINS_MAX + ["10.0.0.2"]))
@@ -380,17 +380,17 @@ def test_logins_that_are_never_finished_keep_nobody_waiting_and_are_forgotten(mo
 
         async def begin() -> str:
             first = LoginMessage("SCRAM-SHA-512", ScramLogin("SCRAM-SHA-512", "ann", "guessed").first())
-            return (await login.log_in(cast(Any, Stranger("10.0.0.1", first)))).exchange_id
+            return (await login.log_in(cast(Any, UnauthenticatedCall("10.0.0.1", first)))).exchange_id
 
         async def finish(exchange_id: str) -> str:
             with pytest.raises(PermissionError) as refused:
-                await login.log_in(cast(Any, Stranger("10.0.0.1", LoginMessage("", b"guess", exchange_id))))
+                await login.log_in(cast(Any, UnauthenticatedCall("10.0.0.1", LoginMessage("", b"guess", exchange_id))))
             return str(refused.value)
 
         began_s = loop.time()
         begun = [await begin() for _ in range(logins.EXCHANGES_MAX + 1)]
         assert loop.time() == began_s and len(login._begun) == logins.EXCHANGES_MAX
-        assert await finish(begun[0]) == "UNAVAILABLE", "the oldest has made room"
+        assert await finish(begun[0]) == "UNAVAILABLE", "the oldest was evicted"
         assert [await finish(begun[1]) for _ in range(2)] == ["UNAUTHENTICATED", "UNAVAILABLE"], "one guess for each"
         await asyncio.sleep(logins.LOGIN_SECONDS_MAX)
         assert await finish(begun[2]) == "UNAVAILABLE"
@@ -455,7 +455,7 @@ def test_a_call_counts_until_its_client_has_taken_the_response(
 ) -> None:
     """gRPC holds the call until then. If it did not count, one client could use up the calls of all."""
     monkeypatch.setattr(login_guard, "CALLS_PER_USER_MAX", 2)
-    monkeypatch.setattr(login_guard, "CALLS_PER_STRANGER_MAX", 2)
+    monkeypatch.setattr(login_guard, "UNAUTHENTICATED_CALLS_MAX", 2)
     first = LoginMessage("SCRAM-SHA-512", ScramLogin("SCRAM-SHA-512", "ann", "guessed").first())
 
     async def test(served: Served) -> None:
@@ -473,7 +473,7 @@ def test_a_call_counts_until_its_client_has_taken_the_response(
     run(tmp_path, SASL, test)
 
 
-def test_strangers_may_ask_for_health_but_not_watch_it() -> None:
+def test_unauthenticated_clients_may_ask_for_health_but_not_watch_it() -> None:
     async def main() -> None:
         server = broker_server(LoginGuard(GrpcLogins(SASL, MetadataImage.empty, FakeClock(), cast(Any, None))))
         add_standard_services(server, ()).set_serving(True)

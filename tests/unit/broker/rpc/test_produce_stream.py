@@ -41,7 +41,7 @@ class Desk:
     def stream(self, in_flight_max: int = 10) -> ProduceStream:
         return ProduceStream(
             check=lambda request: (ErrorCode.INVALID_REQUIRED_ACKS, "no") if request.acks > 1 else None,
-            room=lambda _: None,
+            admit=lambda _: None,
             start=self.start,  # type: ignore[arg-type]
             response=lambda request, _: broker_pb2.ProduceResponse(request_id=request.request_id),
             in_flight_max=in_flight_max,
@@ -74,7 +74,7 @@ def test_requests_start_in_order_and_answers_go_out_when_ready() -> None:
             desk.futures[number].set_result([])
             await turns(2)
         assert [response.request_id async for response in stream.responses()] == [2, 3, 1]
-        assert stream.complaint is None
+        assert stream.error is None
 
     asyncio.run(main())
 
@@ -90,7 +90,7 @@ def test_a_stream_that_is_to_end_answers_what_was_read_first() -> None:
         for number in (1, 2):
             desk.futures[number].set_result([])
         assert [response.request_id async for response in stream.responses()] == [1, 2]
-        assert stream.complaint is None
+        assert stream.error is None
         reader.cancel()
 
     asyncio.run(main())
@@ -143,7 +143,7 @@ def test_a_request_that_makes_no_sense_ends_the_stream_after_the_answers_before_
         await stream.read(mixed())
         desk.futures[1].set_result([])
         assert [response.request_id async for response in stream.responses()] == [1]
-        assert stream.complaint == (ErrorCode.INVALID_REQUIRED_ACKS, "no")
+        assert stream.error == (ErrorCode.INVALID_REQUIRED_ACKS, "no")
         assert desk.started == [1]
 
     asyncio.run(main())
@@ -156,8 +156,8 @@ def test_a_failure_inside_ends_the_stream_with_an_error() -> None:
         await stream.read(requests(1))
         desk.futures[1].set_exception(RuntimeError("bug"))
         assert [response async for response in stream.responses()] == []
-        assert stream.complaint is not None
-        assert stream.complaint[0] is ErrorCode.UNKNOWN_SERVER_ERROR
+        assert stream.error is not None
+        assert stream.error[0] is ErrorCode.UNKNOWN_SERVER_ERROR
 
     asyncio.run(main())
 
@@ -198,7 +198,7 @@ UNPREPARED_BYTES_MAX = 250_000
 
 
 @pytest.fixture
-def _little_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def _little_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     async def in_thread(work: Callable[[], T]) -> T:
         await asyncio.sleep(0.05)
         return work()
@@ -218,7 +218,7 @@ def service_of(cluster: ReplicaWorld) -> BrokerService:
     return grpc_service(commands=commands, replica_manager=manager(cluster, 1))
 
 
-@pytest.mark.usefixtures("_little_room")
+@pytest.mark.usefixtures("_little_memory")
 @pytest.mark.parametrize("topics", [1, 10])
 def test_a_stream_is_not_read_on_while_too_much_of_it_waits_to_be_prepared(topics: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -254,8 +254,8 @@ async def _only(request: broker_pb2.ProduceRequest) -> AsyncIterator[broker_pb2.
     yield request
 
 
-@pytest.mark.usefixtures("_little_room")
-def test_a_call_of_its_own_waits_for_room_likewise() -> None:
+@pytest.mark.usefixtures("_little_memory")
+def test_a_call_of_its_own_waits_for_memory_likewise() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, "t", (1,), compression_type="gzip")
         waiting = manager(cluster, 1).appender._slow_appends
@@ -272,8 +272,8 @@ def test_a_call_of_its_own_waits_for_room_likewise() -> None:
     simulated(test)
 
 
-@pytest.mark.usefixtures("_little_room")
-def test_who_waits_for_room_is_told_when_the_broker_stops_and_gone_when_its_client_is() -> None:
+@pytest.mark.usefixtures("_little_memory")
+def test_a_wait_for_memory_ends_when_the_broker_stops_or_the_client_leaves() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, "t", (1,), compression_type="gzip")
         replicas = manager(cluster, 1)

@@ -18,20 +18,20 @@ def test_a_connection_waits_while_its_answers_are_unread_and_others_do_not() -> 
         served: list[int] = []
 
         async def ask(number: int) -> None:
-            await budget.admit("deaf")
-            budget.hold("deaf", 60)
+            await budget.admit("slow")
+            budget.hold("slow", 60)
             served.append(number)
 
         tasks = [asyncio.create_task(ask(number)) for number in range(6)]
         await _settle()
         assert served == [0, 1]
         await asyncio.wait_for(budget.admit("other"), 1)
-        budget.release("deaf", 60)
+        budget.release("slow", 60)
         await _settle()
         assert served == [0, 1, 2]
         tasks[3].cancel()
-        budget.release("deaf", 60)
-        budget.release("deaf", 60)
+        budget.release("slow", 60)
+        budget.release("slow", 60)
         await _settle()
         assert served == [0, 1, 2, 4, 5]
         await asyncio.wait(tasks)

@@ -194,10 +194,14 @@ def test_offsets_in_a_transaction_reach_the_groups_and_their_answers_the_client(
         response = await grpc_service(commands=SimpleNamespace(image=None), groups=Groups()).CommitTransactionOffsets(
             request, call
         )
-        (told,) = asked
-        assert (told.transaction, told.producer_id, told.producer_epoch) == (ProducerTransaction("x"), 7, 3)
-        assert (told.offsets.group_id, told.offsets.generation_or_member_epoch, told.offsets.member_id) == ("g", 4, "m")
-        assert [(each.topic, each.partition, each.offset) for each in told.offsets.offsets] == [
+        (commit,) = asked
+        assert (commit.transaction, commit.producer_id, commit.producer_epoch) == (ProducerTransaction("x"), 7, 3)
+        assert (commit.offsets.group_id, commit.offsets.generation_or_member_epoch, commit.offsets.member_id) == (
+            "g",
+            4,
+            "m",
+        )
+        assert [(each.topic, each.partition, each.offset) for each in commit.offsets.offsets] == [
             ("t", 0, 5),
             ("t", 1, 5),
         ]

@@ -35,9 +35,9 @@ def test_a_stranger_may_ask_for_versions_once_and_must_then_log_in() -> None:
     state = new()
     assert steps(state, *OTHERS, AUTHENTICATE) == {LoginStep.CLOSE}
     assert state.step(HANDSHAKE, 0) is LoginStep.BEGIN
-    assert state.step(VERSIONS, 0) is LoginStep.TELL_VERSIONS
-    assert state.step(VERSIONS, 0) is LoginStep.TELL_VERSIONS  # an answer of an unsupported version does not count
-    state.versions_told()
+    assert state.step(VERSIONS, 0) is LoginStep.SEND_VERSIONS
+    assert state.step(VERSIONS, 0) is LoginStep.SEND_VERSIONS  # an answer of an unsupported version does not count
+    state.versions_sent()
     assert steps(state, *OTHERS, AUTHENTICATE, VERSIONS) == {LoginStep.CLOSE}
     assert state.step(HANDSHAKE, 0) is LoginStep.BEGIN
 

@@ -101,12 +101,12 @@ def test_a_heartbeat_says_what_has_changed_and_is_told_what_has(version: int) ->
     assert (response.error_code, response.error_message) == (ErrorCode.NONE, None)
     assert (response.member_id, response.member_epoch) == ("m", 4)
     assert response.heartbeat_interval == timedelta(seconds=5)
-    told = {topic.topic_id: topic.partitions for topic in response.assignment.topic_partitions}
-    assert told == {TOPIC: (0, 2), DELETED: (1,)}
+    assigned = {topic.topic_id: topic.partitions for topic in response.assignment.topic_partitions}
+    assert assigned == {TOPIC: (0, 2), DELETED: (1,)}
 
 
 @VERSIONS
-def test_a_short_heartbeat_and_no_news(version: int) -> None:
+def test_a_short_heartbeat_without_changes(version: int) -> None:
     groups = Groups(ConsumerGroupHeartbeatResult(ErrorCode.NONE, "", "m", 3, 5_000))
     response = call("consumer_group_heartbeat", version, heartbeat(version), groups)
     assert groups.asked.rebalance_timeout_ms is None

@@ -206,12 +206,14 @@ def test_txn_offset_commit(version: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "told"), [(1, ErrorCode.COORDINATOR_NOT_AVAILABLE), (2, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)]
+    ("version", "expected"), [(1, ErrorCode.COORDINATOR_NOT_AVAILABLE), (2, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)]
 )
-def test_txn_offset_commit_of_producers_that_do_not_expect_to_hear_of_loading(version: int, told: ErrorCode) -> None:
+def test_txn_offset_commit_of_producers_that_do_not_expect_to_hear_of_loading(
+    version: int, expected: ErrorCode
+) -> None:
     made, _ = handlers(commit=[ErrorCode.COORDINATOR_LOAD_IN_PROGRESS] * 2)
     response = made.ask("txn_offset_commit", version, **commit_values(made, 8, "a"))
-    assert [each.error_code for each in response.topics[0].partitions] == [told] * 2
+    assert [each.error_code for each in response.topics[0].partitions] == [expected] * 2
 
 
 @pytest.mark.parametrize("version", versions_of("txn_offset_commit"))
@@ -219,8 +221,8 @@ def test_t26_a_producer_whose_transaction_took_too_long_is_told_to_abort_not_to_
     """Java's client and librdkafka never go on after INVALID_PRODUCER_EPOCH."""
     made, _ = handlers(commit=[ErrorCode.INVALID_PRODUCER_EPOCH] * 2)
     response = made.ask("txn_offset_commit", version, **commit_values(made, 8, "a"))
-    told = ErrorCode.ILLEGAL_GENERATION if version >= 3 else ErrorCode.INVALID_PRODUCER_EPOCH
-    assert [each.error_code for each in response.topics[0].partitions] == [told] * 2
+    expected = ErrorCode.ILLEGAL_GENERATION if version >= 3 else ErrorCode.INVALID_PRODUCER_EPOCH
+    assert [each.error_code for each in response.topics[0].partitions] == [expected] * 2
 
 
 # --- OffsetFetch ------------------------------------------------------------------------------------------------

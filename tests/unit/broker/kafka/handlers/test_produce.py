@@ -361,17 +361,17 @@ def test_rule_17_nothing_overtakes_a_batch_that_came_before_the_topic_was_known(
         object.__setattr__(broker.context.admin, "image", lambda: known)
         broker.cluster.create_topic("t", assignments=[[1]])
 
-        async def told(sequence: int) -> tuple[str, int]:
+        async def outcome_of(sequence: int) -> tuple[str, int]:
             records = batch(b"%d" % sequence, producer_id=7, producer_epoch=0, base_sequence=sequence)
             [outcome] = await produce(broker, client, {"t": {0: records}}, version)
             return outcome.error_code.name, outcome.base_offset
 
         refused = "unknown_topic_id" if version >= 13 else "unknown_topic_or_partition"
-        assert await told(0) == (refused, -1)
+        assert await outcome_of(0) == (refused, -1)
         await broker.replay()
         known = broker.cluster.image
-        assert await told(1) == (refused, -1)
-        assert [await told(sequence) for sequence in (0, 1, 2)] == [("none", 0), ("none", 1), ("none", 2)]
+        assert await outcome_of(1) == (refused, -1)
+        assert [await outcome_of(sequence) for sequence in (0, 1, 2)] == [("none", 0), ("none", 1), ("none", 2)]
 
     run(tmp_path, test)
 

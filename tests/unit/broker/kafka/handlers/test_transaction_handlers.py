@@ -127,8 +127,8 @@ def test_t26_a_commit_after_the_time_out_gets_an_error_that_streams_and_older_pr
     """Kafka Streams 4.3 stops for good after TRANSACTION_ABORTABLE, and makes a new producer after PRODUCER_FENCED."""
     made, _ = handlers(ProducerResult(ErrorCode.TRANSACTION_ABORTABLE))
     request = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2, "committed": True}
-    told = ErrorCode.PRODUCER_FENCED if version >= 4 else ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert made.ask("end_txn", version, **request).error_code.value == told.value
+    expected = ErrorCode.PRODUCER_FENCED if version >= 4 else ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    assert made.ask("end_txn", version, **request).error_code.value == expected.value
 
 
 @pytest.mark.parametrize("version", [0, 1, 2, 3])

@@ -57,12 +57,12 @@ class Client:
             request(self.session_id, self.epoch, *partitions, forgotten=forgotten), self.version, now_ms
         )
         assert not context.error
-        error, self.session_id, told = context.response(
+        error, self.session_id, sent = context.response(
             [(partition, outcomes[partition.partition]) for partition in context.partitions]
         )
         assert not error
         self.epoch = next_epoch(self.epoch)
-        return [partition.partition for partition, _ in told]
+        return [partition.partition for partition, _ in sent]
 
 
 def sessions(sessions_max: int = 10) -> FetchSessions:
@@ -141,8 +141,8 @@ def test_a_full_request_closes_the_session_it_names(epoch: int) -> None:
 
 def refused(of: FetchSessions, asked: FetchRequest, version: int = 12) -> ErrorCode:
     context = of.context(asked, version, 0)
-    error, session_id, told = context.response(())
-    assert error is context.error and session_id == 0 and not told and not context.partitions
+    error, session_id, sent = context.response(())
+    assert error is context.error and session_id == 0 and not sent and not context.partitions
     return error
 
 
@@ -187,7 +187,7 @@ def test_epochs_wrap_to_one() -> None:
     assert [next_epoch(0), next_epoch(1), next_epoch(2**31 - 1)] == [1, 2, 1]
 
 
-def test_a_full_cache_gives_room_to_larger_sessions_and_takes_stale_ones() -> None:
+def test_a_full_cache_evicts_smaller_and_stale_sessions() -> None:
     cache = sessions(2)
 
     def open_with(size: int, now_ms: int) -> int:
