@@ -7,6 +7,7 @@ Classes of exceptions that extend others are not among them (tests/unit/test_com
 """
 
 import os
+import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -64,7 +65,8 @@ MODULES = (
     "proto/records/batch",
     "proto/records/check",
 )
-COMPILER = "mypy~=2.5.0"
+BUILD_REQUIREMENTS = ("mypy~=2.5.0", "types-grpcio>=1.0", "types-protobuf>=7.35")
+"""mypyc is a part of mypy. It checks types first, and needs those of gRPC and protobuf for that."""
 HOW = os.environ.get("KLAMM_COMPILE")
 
 
@@ -75,7 +77,8 @@ def extensions() -> list[Any]:
     try:
         from mypyc.build import mypycify
     except ImportError:
-        raise SystemExit(f"KLAMM_COMPILE=1 needs mypyc; install it with: pip install '{COMPILER}'") from None
+        command = shlex.join(("pip", "install", *BUILD_REQUIREMENTS))
+        raise SystemExit(f"KLAMM_COMPILE=1 needs mypyc; install it with: {command}") from None
     # mypy finds the package by its name, but the folder of the source code can have any name.
     base = Path("build", "mypyc")
     base.mkdir(parents=True, exist_ok=True)
@@ -83,11 +86,12 @@ def extensions() -> list[Any]:
     package.unlink(missing_ok=True)
     package.symlink_to(Path().resolve())
     os.environ["MYPYPATH"] = str(base)
-    options = ["--config-file=", "--explicit-package-bases", "--ignore-missing-imports"]
+    # What mypy says about a module that is not compiled depends on the installed packages, and must not stop the build.
+    options = ["--config-file=", "--explicit-package-bases", "--ignore-missing-imports", "--follow-imports=silent"]
     files = [str(package / f"{name}.py") for name in MODULES]
     level = "0" if HOW == "quickly" else "3"
     return list(mypycify([*options, *files], opt_level=level, target_dir=str(base / "c"), group_name="klamm"))
 
 
-compiled = {"ext_modules": extensions(), "setup_requires": [COMPILER]} if HOW in ("1", "quickly") else {}
+compiled = {"ext_modules": extensions(), "setup_requires": list(BUILD_REQUIREMENTS)} if HOW in ("1", "quickly") else {}
 setup(script_name="setup.py", **compiled)  # setuptools leaves a script with this name out of the package
