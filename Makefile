@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test compiled test-compiled test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -45,8 +45,8 @@ run-env: same-place $(VENV)/.run  ## create .venv for running a cluster
 
 dev: same-place $(VENV)/.dev  ## create .venv for development
 
-cluster-up: run-env  ## start a cluster with 3 controllers and 3 brokers
-	@$(BIN)/klamm up
+cluster-up: run-env  ## start a cluster with 3 controllers and 3 brokers; UP_OPTIONS="--kafka-port 19092" passes options to `klamm up`
+	@$(BIN)/klamm up $(UP_OPTIONS)
 
 cluster-down: run-env  ## stop the cluster; its data is kept
 	@$(BIN)/klamm down
@@ -62,11 +62,16 @@ demo-failover: run-env  ## kill brokers and controllers under load, and check th
 
 # Bytecode is kept even where the environment says not to: otherwise each worker would compile every test again, and each
 # of the many commands and clients that tests start would compile the package.
-test test-compiled: export PYTHONDONTWRITEBYTECODE =
+test test-all test-compiled: export PYTHONDONTWRITEBYTECODE =
 
 # The tests of a file run in one worker, because they share a cluster. tests/conftest.py puts long files first.
-test: dev  ## run all tests
-	$(BIN)/python -m pytest -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python -m pytest -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder
+
+test: dev  ## run the quick tests: units, one seed of each simulated world, and a real cluster
+	$(PYTEST) tests/smoke tests/unit -m "not slow" --durations 10
+
+test-all: dev  ## run all tests; some need Java, kcat or root, and are skipped without
+	$(PYTEST)
 
 compiled: dev  ## build the package in build/compiled with the hot paths of the producer and the broker compiled; needs a C compiler
 	@rm -rf build/compiled build/lib.*
@@ -74,8 +79,11 @@ compiled: dev  ## build the package in build/compiled with the hot paths of the 
 
 test-compiled: KLAMM_COMPILE = quickly
 test-compiled: compiled  ## run the tests of what is compiled, with the compiled package
-	PYTHONPATH=build/compiled $(BIN)/python -m pytest -n $(TEST_WORKERS) --dist loadfile tests/unit/client tests/unit/proto \
-	  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/integration/test_client.py
+	PYTHONPATH=build/compiled $(PYTEST) tests/integration/test_client.py tests/unit/client tests/unit/proto \
+	  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/test_compiled_classes.py
+
+test-compiled-install: dev  ## install the compiled build in a new environment as the README says, try it, and copy it to build/compiled
+	COMPILED_COPY=build/compiled $(BIN)/python -m pytest tests/readme/compiled_install.py
 
 test-versions: dev  ## run some tests with the lowest and the newest versions of Python and the dependencies
 	$(BIN)/python tests/versions/run.py

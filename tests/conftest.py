@@ -33,8 +33,8 @@ for ignored, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SI
 
 LAUNCHER.keep()  # the clusters of all tests in this process share it
 
-LONG_FILES = ("integration", "contract", "simulator")
-"""Folders whose files take longest: some of them a minute."""
+FIRST_FOLDERS = {"readme": 0, "smoke": 1, "integration": 1, "contract": 1, "simulator": 1}
+"""The folders whose files take longest, with their rank: the README's take minutes, some of the others one minute."""
 
 
 @pytest.hookimpl(wrapper=True)
@@ -77,4 +77,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if IS_COMPILED and item.get_closest_marker("interpreted"):
             item.add_marker(pytest.mark.skip("replaces parts of modules that are compiled here"))
-    items.sort(key=lambda item: item.path.relative_to(TESTS).parts[0] not in LONG_FILES)
+    items.sort(key=lambda item: FIRST_FOLDERS.get(item.path.relative_to(TESTS).parts[0], 2))

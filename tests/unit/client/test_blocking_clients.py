@@ -413,6 +413,7 @@ def test_importing_the_sdk_does_not_import_grpc() -> None:
     assert subprocess.run([sys.executable, "-c", program], check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last_words", ["", "import os; os._exit(0) if os.fork() else None"])
 def test_a_program_that_forgets_to_close_still_ends(tmp_path: Path, last_words: str) -> None:
     program = (

@@ -228,6 +228,7 @@ def test_pause_and_resume() -> None:
     run(body, "orders", partitions=2, records=20)
 
 
+@pytest.mark.slow
 def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found = []

@@ -117,6 +117,7 @@ def has(consumer: AsyncConsumer, count: int) -> Callable[[], bool]:
     return lambda: len(consumer.assignment()) == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "sticky", "cooperative-sticky"])
 def test_two_share_and_one_takes_over_where_the_other_left_off(strategy: str) -> None:
     async def body(world: World) -> None:
@@ -355,6 +356,7 @@ def test_a_commit_of_everything_given_out_while_iterating_ends_before_the_record
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("iterates", [True, False])
 def test_records_behind_a_broken_off_iteration_come_next(iterates: bool) -> None:
     async def body(world: World) -> None:
@@ -575,6 +577,7 @@ def test_a_poll_that_is_cancelled_while_it_takes_up_leaves_nothing_undone() -> N
     run(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subscription", [{"topics": ["orders"]}, {"pattern": "orders"}])
 def test_polls_that_are_cancelled_soon_still_take_part_in_a_rebalance(subscription: dict[str, Any]) -> None:
     # As with asyncio.wait_for(consumer.getone(), 0.01): the steps before the member joins may take longer than that.
@@ -679,6 +682,7 @@ def test_the_coordinator_moves_and_the_group_does_not_notice() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["FindCoordinator", "JoinGroup", "SyncGroup", "OffsetFetch"])
 @pytest.mark.parametrize(
     "error", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR]
@@ -692,6 +696,7 @@ def test_what_passes_is_waited_for(call: str, error: ErrorCode) -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_a_coordinator_that_hangs_is_left_for_the_one_that_follows_it() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")

@@ -55,6 +55,7 @@ def iterated(consumer: Consumer) -> list[ConsumerRecord]:
     return [record for record in [next(consumer, None)] if record is not None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [polled, iterated])
 def test_what_was_taken_and_not_given_out_comes_again(
     cluster: FakeCluster, read: Callable[[Consumer], list[ConsumerRecord]]
@@ -92,6 +93,7 @@ def test_what_was_taken_and_not_given_out_comes_again(
         assert chance > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("collects", [True, False])
 def test_the_garbage_collector_is_as_it_was_before_a_poll(cluster: FakeCluster, collects: bool) -> None:
     fill(cluster, 0, 4, batch=2)
@@ -416,6 +418,7 @@ def test_a_flush_that_was_broken_off_is_over(cluster: FakeCluster) -> None:
     assert chance > 10
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 def test_a_wait_that_was_broken_off_holds_nobody_up(cluster: FakeCluster) -> None:
     chance = 0
@@ -462,6 +465,7 @@ def copy(cluster: FakeCluster) -> Iterator[Copy]:
         yield Copy(cluster, consumer, producer)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 @pytest.mark.filterwarnings("ignore:Exception ignored in. <generator")  # interrupted while Python closes it
 def test_t36_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctrl_c(

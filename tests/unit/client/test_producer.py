@@ -393,6 +393,7 @@ def test_a_refusal_says_if_an_earlier_attempt_may_have_been_written() -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_rule_17_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -410,6 +411,7 @@ def test_rule_17_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> Non
     run(body, delivery_timeout_ms=5_000)
 
 
+@pytest.mark.slow
 def test_rule_17_a_batch_without_an_answer_is_written_if_a_later_one_is() -> None:
     # If the result were an unknown outcome, the user would write the record a second time.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -649,6 +651,7 @@ def test_a_full_buffer_holds_the_sender_back_and_then_fails() -> None:
     run(body, buffer_memory=5_000, max_block_ms=100)
 
 
+@pytest.mark.slow
 def test_a_full_buffer_holds_the_sender_back_no_longer_than_max_block_ms_while_brokers_are_away() -> None:
     # Each failed connection wakes the sender.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -672,6 +675,7 @@ def test_back_pressure_lets_go_when_memory_is_free() -> None:
     run(body, buffer_memory=300)
 
 
+@pytest.mark.slow
 def test_an_unknown_topic_ends_with_what_was_wrong() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         with pytest.raises(KafkaTimeoutError, match="'missing' within 2000 ms: this broker knows no such topic"):

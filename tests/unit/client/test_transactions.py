@@ -686,6 +686,7 @@ def test_t36_after_an_abort_the_same_records_come_again(reset: str, polls_inside
     run(body, records=10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_t36_a_program_that_is_cancelled_anywhere_copies_each_record_once(seed: int) -> None:
     random = Random(seed)

@@ -56,6 +56,7 @@ def test_topics_made_while_the_first_brokers_start_have_three_replicas(sample: S
         assert controller.default_replication_factor == 3
 
 
+@pytest.mark.slow
 def test_clusters_made_from_the_samples_get_a_name_of_their_own(sample: Sample) -> None:
     """With a wrong address, two quorums of the same name would accept each other's messages."""
     default = QUORUM_ID.default

@@ -121,6 +121,7 @@ def authorizations(is_super_user: bool) -> Authorization:
     return Authorization(True, frozenset({ANONYMOUS} if is_super_user else ()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", KAFKA_APIS)
 def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     async def responses(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
@@ -160,6 +161,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
         assert _run(main(_new(tmp_path / "with"), True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", GRPC_CALLS)
 def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     method = broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods_by_name[name]

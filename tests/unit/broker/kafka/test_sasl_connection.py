@@ -304,6 +304,7 @@ def test_a_connection_that_does_not_log_in_is_closed(monkeypatch: pytest.MonkeyP
     run(test, login_seconds_max=0.2)
 
 
+@pytest.mark.slow
 def test_the_time_for_a_login_begins_when_the_broker_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with AsyncExitStack() as stack:

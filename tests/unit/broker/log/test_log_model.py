@@ -228,7 +228,7 @@ class LogMachine(RuleBasedStateMachine):
         assert self.disk.open_count == 0
 
 
-TestLogModel = LogMachine.TestCase
+TestLogModel = pytest.mark.slow(LogMachine.TestCase)
 TestLogModel.settings = settings(
     max_examples=100,
     stateful_step_count=40,

@@ -53,6 +53,7 @@ def _check_prefix(log: PartitionLog, whole: bytes) -> None:
     assert offsets(content(log))[-1] == (before, before + 1)
 
 
+@pytest.mark.slow
 def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
     whole, log = _expected(12)
     assert log.segment_count >= 3
@@ -151,6 +152,7 @@ def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_a_flush_vouched_for
     _check_prefix(again, whole)
 
 
+@pytest.mark.slow
 def test_rule_18_a_flipped_bit_ends_the_log_there_when_the_stop_was_not_clean() -> None:
     whole, _ = _expected()
     disk = FakeFileSystem()

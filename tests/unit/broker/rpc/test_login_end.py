@@ -174,6 +174,7 @@ def test_an_idle_stream_ends_at_once_with_its_login() -> None:
     run_virtual(main)
 
 
+@pytest.mark.slow
 def test_a_stream_ends_with_its_login_and_producers_do_not_notice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,6 +200,7 @@ def test_a_stream_ends_with_its_login_and_producers_do_not_notice(
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("acks", "is_rare"), [(0, False), (1, False), (0, True)])
 def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     acks: int, is_rare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -379,6 +381,7 @@ def test_a_call_is_overdue_after_its_login_unless_the_broker_is_at_work_on_it(is
     run_virtual(main)
 
 
+@pytest.mark.slow
 def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
     """Otherwise it could go on writing for an hour."""
 

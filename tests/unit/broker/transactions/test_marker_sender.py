@@ -352,6 +352,7 @@ def test_offsets_go_to_the_group_coordinator_and_local_partitions_need_no_networ
     sending(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_t6_t16_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: int) -> None:
     async def test(it: Sending) -> None:

@@ -73,6 +73,7 @@ class Upgrading:
         return next(state for state in reversed(states) if state is not None and state.state.is_prepare)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocols", [(1,), (1, 2)])
 @pytest.mark.parametrize("seed", range(10))
 def test_t29_each_transaction_ends_as_its_producer_was_told(seed: int, protocols: tuple[int, ...]) -> None:

@@ -44,6 +44,7 @@ def test_memory_that_was_freed_is_used_again() -> None:
     assert faults < 4096  # enough for two rounds; if each of the 200 asked the kernel, it would be some 300,000
 
 
+@pytest.mark.slow
 def test_what_the_environment_says_of_the_allocator_stays() -> None:
     took_effect, _ = run(MALLOC_TRIM_THRESHOLD_="65536")
     assert not took_effect

@@ -46,6 +46,7 @@ def test_what_is_there_is_passed_over_and_again_when_there_is_much_more() -> Non
     assert gc.get_freeze_count() >= before + len(more)
 
 
+@pytest.mark.slow
 def test_what_replicas_that_went_leave_behind_is_collected() -> None:
     replicas = LongLivedReplicas()
     replica = Replica()

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from uuid import UUID
 
+import pytest
 from harness.metadata_cluster import MetadataCluster, check_round_trips
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
@@ -294,7 +295,7 @@ def _key(partition: PartitionImage) -> PartitionKey:
     return (partition.topic_id, partition.partition)
 
 
-TestRule1And7And9And19OverRandomCommands = ControllerCommands.TestCase
+TestRule1And7And9And19OverRandomCommands = pytest.mark.slow(ControllerCommands.TestCase)
 TestRule1And7And9And19OverRandomCommands.settings = settings(
     max_examples=200, stateful_step_count=40, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

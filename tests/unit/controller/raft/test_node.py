@@ -323,6 +323,7 @@ class FullDisk(DiskFiles):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
+@pytest.mark.slow
 def test_a_node_on_a_full_disk_leaves_the_quorum_and_comes_back_by_itself(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         disk = FullDisk()
@@ -526,6 +527,7 @@ async def _leader_of_many_commands(quorum: Quorum) -> tuple[RaftNode, int]:
         return leader, term
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tick_s", [0.001, 0.005, 0.5])
 def test_a_node_whose_timers_fire_early_goes_on(tmp_path: Path, tick_s: float) -> None:
     """Such a timer once broke every later step, or was the last one: the node never reported its lost leadership."""
@@ -574,6 +576,7 @@ def test_a_node_ends_when_who_hears_of_its_roles_breaks(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
+@pytest.mark.slow
 def test_neither_an_election_nor_a_commit_waits_for_a_heartbeat_or_for_silence(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()

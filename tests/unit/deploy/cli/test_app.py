@@ -327,6 +327,7 @@ def test_status_tells_scripts_whether_the_cluster_is_healthy(
         assert done.output.endswith("\nThe cluster is healthy.\n") is (code == 0)
 
 
+@pytest.mark.slow
 def test_status_of_any_cluster(klamm: Klamm) -> None:
     async def start() -> FakeCluster:
         cluster = await FakeCluster().start()

@@ -71,6 +71,7 @@ def test_keys_are_for_their_owner_alone_and_never_overwritten(folder: Path) -> N
     assert (folder / "new.pem").read_bytes() != before[folder / "certs" / "node-1.pem"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [

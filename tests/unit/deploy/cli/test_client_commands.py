@@ -119,6 +119,7 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
     assert len(klamm(*arguments, "-t", "0", cluster=cluster).stdout.split()) == 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "message"),
     [

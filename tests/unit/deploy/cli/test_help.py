@@ -25,6 +25,7 @@ def test_help_imports_nothing_heavy() -> None:
         assert f"  {command} " in done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("group", ["", *(str(group.name) for group in app.registered_groups)])
 def test_no_description_of_a_command_is_cut(group: str) -> None:
     shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}).stdout

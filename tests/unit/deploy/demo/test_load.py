@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from klamm.client import DeliveryFuture
 from klamm.client.produce.delivery_future import delivery_future
 from klamm.client.produce.producer_batch import ProducerBatch
@@ -33,6 +34,7 @@ def test_body_is_every_line_in_order_per_file_interleaved(tmp_path: Path) -> Non
     assert read_body(tmp_path, lines_max=2) == body[:2]
 
 
+@pytest.mark.slow
 def test_body_of_the_standard_library_is_large() -> None:
     assert sum(len(record.line) for record in read_body(lines_max=100_000)) > 2_000_000
 

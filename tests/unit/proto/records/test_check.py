@@ -136,6 +136,7 @@ def test_what_a_producer_writes_is_read_as_it_is(rows: list[Row], step: int) -> 
     assert check(data, len(records)) == check(b"header" + data, len(records), 6, step) == expected
 
 
+@pytest.mark.slow
 @given(ROWS, ROWS, st.integers(1, 50))
 def test_records_end_where_their_batch_ends_whatever_follows(rows: list[Row], more: list[Row], step: int) -> None:
     records, others = encoded(rows), b"".join(encoded(more))
@@ -168,6 +169,7 @@ def test_what_is_damaged_is_read_alike_or_refused_alike(rows: list[Row], choice:
     assert found == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [b"x" * 10, b"x" * 100])
 @pytest.mark.parametrize("count", [63, 64, 65, 8191, 8192, 8193, 16_400, 40_000])
 def test_offsets_of_any_length_are_known(count: int, value: bytes) -> None:

@@ -251,6 +251,7 @@ def test_a_server_that_stops_during_a_handshake_casts_no_doubt_on_certificates()
     assert not is_about_certificates("Handshake read failed (Endpoint closing)")
 
 
+@pytest.mark.slow
 def test_a_broker_with_the_certificate_of_another_cluster_is_told_so(tmp_path: Path) -> None:
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())
@@ -266,6 +267,7 @@ def test_a_broker_with_the_certificate_of_another_cluster_is_told_so(tmp_path: P
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_calls_go_on_while_certificates_and_their_authority_are_exchanged(tmp_path: Path) -> None:
     """No call fails, an open stream stays open, and at the end nobody accepts the old authority."""
 

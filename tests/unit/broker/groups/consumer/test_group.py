@@ -589,6 +589,7 @@ _REQUESTS = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(_REQUESTS, st.sampled_from([0, 0, 500, 20_000])), max_size=25))
 def test_whatever_is_asked_is_answered_once_and_no_partition_has_two_owners(asked: list[tuple[Any, int]]) -> None:

@@ -223,6 +223,7 @@ def test_sequences_behind_a_slow_batch_are_not_missed_and_its_retry_is_a_duplica
     run(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_slow_batch_that_cannot_be_taken_is_refused_alone(tmp_path: Path) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as client:

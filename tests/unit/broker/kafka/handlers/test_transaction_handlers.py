@@ -153,6 +153,7 @@ def test_partitions_are_added_in_the_order_of_the_request(version: int) -> None:
     assert topic.results_by_partition[0].partition_error_code.value == (90 if version >= 2 else 47)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [4, 5])
 def test_brokers_of_apache_kafka_ask_about_many_transactions(version: int) -> None:
     made, coordinator = handlers([ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE])

@@ -156,6 +156,7 @@ class Model:
                 assert record.offset in kept, "the last record of a key is gone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:
     random = Random(seed)
@@ -479,6 +480,7 @@ def test_a_damaged_record_makes_a_log_uncleanable_and_is_said_once(caplog: pytes
     assert disk.log.uncleanable is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", ["open", "pread", "pwrite", "truncate", "sync", "sync_folder", "replace"])
 @pytest.mark.parametrize("skip", range(0, 12, 2))
 def test_a_disk_that_fails_once_leaves_the_log_whole(operation: str, skip: int) -> None:
@@ -534,6 +536,7 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
     return disk.disk, disk.clock, before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power cut", "another power cut"]
 )

@@ -224,6 +224,7 @@ class Keyed:
             assert {each for each in latest.values() if each.offset >= offset} <= set(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_t18_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last_of_each_key(seed: int) -> None:
     random = Random(seed)
@@ -255,6 +256,7 @@ def test_t18_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_
     assert again.log.last_stable_offset(again.log.log_end_offset) == again.log.log_end_offset
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
 def test_rule_18_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) -> None:
     original = CleanedDisk(config=SMALL)

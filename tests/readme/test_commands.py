@@ -1,0 +1,56 @@
+"""A new user follows the README, in a new clone and a new virtual environment. Needs the package index."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+
+import httpx
+import pytest
+from readme import page, steps
+from readme.terminal import Terminal
+
+# The time-out allows for downloads.
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+
+def test_rule_3_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:
+    terminal.follow(*steps.START)
+    assert "0 9 {'number': 9}" in terminal.python(page.program("import json\nfrom kafka import"))
+    assert "0 9 b'parcel 9'" in terminal.python(page.program("from confluent_kafka import"))
+    assert "b'hello 9'" in terminal.python(page.program("from klamm.client import Consumer, Producer\n"))
+    terminal.follow(*steps.AFTER_THE_PROGRAMS)
+    assert (terminal.home / ".bash_completions" / "klamm.sh").is_file()
+    visit_the_console(terminal)
+    terminal.follow(*steps.END, *steps.OTHER_CLUSTERS)
+
+    shown = terminal.follow(steps.DEMO)
+    for fault in ("kill -9 of the leader", "kill -9 of the active controller", "SIGSTOP of a follower"):
+        assert fault in shown
+    assert all(f"records of partition {partition} on all replicas" in shown for partition in range(6))
+    assert "ERROR" not in shown
+
+
+def visit_the_console(terminal: Terminal) -> None:
+    with terminal.start(f"{steps.CONSOLE.command} --port 0") as console:
+        assert console.stdout is not None
+        try:
+            line = console.stdout.readline()
+            address = re.search(steps.CONSOLE.prints, line)
+            assert address, line
+            with httpx.Client(follow_redirects=True, trust_env=False, timeout=60) as browser:
+                browser.get(address[1]).raise_for_status()
+                assert "letters" in browser.get(httpx.URL(address[1]).join("/topics")).text
+        finally:
+            os.killpg(console.pid, signal.SIGINT)
+        assert "Traceback" not in console.stdout.read()
+
+
+def test_an_install_from_a_clone_brings_the_command_and_the_fixtures(terminal: Terminal) -> None:
+    terminal.enter_new_project()
+    terminal.follow(steps.INSTALL)
+    assert terminal.run("klamm --version").startswith("klamm ")
+    terminal.run("pip install pytest kafka-python")
+    (terminal.folder / "test_orders.py").write_text(page.program("from kafka import KafkaProducer\n"), encoding="utf-8")
+    assert "1 passed" in terminal.run("pytest")

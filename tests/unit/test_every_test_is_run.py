@@ -1,0 +1,32 @@
+"""No test is left out: `make test` runs the quick ones, `make test-all` all, and the few others have targets."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
+
+
+def recipe(target: str) -> str:
+    """The commands of a target of the Makefile."""
+    [commands] = re.findall(rf"^{target}: dev .*\n((?:\t.*\n)+)", MAKEFILE, re.MULTILINE)
+    return commands.strip()
+
+
+def test_make_test_all_selects_no_folder_and_no_mark() -> None:
+    assert recipe("test-all") == "$(PYTEST)"
+    [command] = re.findall(r"^PYTEST = \S+ -m pytest (.*)", MAKEFILE, re.MULTILINE)
+    assert not re.search(r"tests|-[mk] |--(deselect|ignore)", command)
+
+
+def test_a_file_with_tests_is_collected_or_has_a_target_of_its_own() -> None:
+    has_tests = re.compile(r"^(async )?def test_|^class Test[A-Z]", re.MULTILINE)
+    not_collected = [
+        str(path.relative_to(ROOT))
+        for path in (ROOT / "tests").rglob("*.py")
+        if not path.name.startswith("test_") and has_tests.search(path.read_text(encoding="utf-8"))
+    ]
+    assert "tests/readme/compiled_install.py" in not_collected
+    assert [path for path in not_collected if path not in MAKEFILE] == []
