@@ -23,10 +23,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
+from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
 from ..proto.transport.node_network import TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
-from .machine.cluster_status import ClusterStatus, NodeStatus, cluster_status, process_status
 from .machine.cluster_users import ClusterUsers
 from .machine.errors import ClusterStateError, WaitTimeoutError
 from .machine.launcher import LAUNCHER
@@ -40,6 +40,7 @@ from .machine.layout import (
     local_network,
     process_count,
 )
+from .machine.local_status import local_status, node_statuses
 from .machine.node_process import LOG_DIR_LOST, Command, NodeProcess, ProcessState, dismiss_reaper, node_command
 from .machine.node_sockets import remove_sockets
 from .machine.node_warnings import log_sizes, warnings_since
@@ -328,11 +329,11 @@ class LocalCluster:
 
     def nodes(self) -> tuple[NodeStatus, ...]:
         """Returns the name, role, pid, address, data folder and process state of each node."""
-        return process_status(self._layout, self._processes).nodes
+        return node_statuses(self._layout, self._processes)
 
     def describe(self) -> ClusterStatus:
         """Returns the state of nodes, quorum and brokers, and topics with problems, as far as the nodes respond."""
-        return cluster_status(self._layout, self._processes, self.observer)
+        return local_status(self._layout, self._processes, self.observer)
 
     def partition(self, topic: str, partition: int = 0) -> PartitionDescription | None:
         """Returns leader, epochs, replicas and in-sync replicas of a partition, or None if it is not known yet."""

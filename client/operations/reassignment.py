@@ -280,3 +280,13 @@ class _Plan:
 def target_of(partition: PartitionInfo) -> list[int]:
     """Returns the replicas of a partition after the move that is in progress, if there is one."""
     return [broker for broker in partition.replicas if broker not in partition.removing_replicas]
+
+
+def is_moving(partition: PartitionInfo) -> bool:
+    """True if replicas of the partition are being added or removed."""
+    return bool(partition.adding_replicas or partition.removing_replicas)
+
+
+def has_replicas(partition: PartitionInfo, replicas: Sequence[int]) -> bool:
+    """True if the partition has exactly these replicas, in this order, and is not moving."""
+    return list(partition.replicas) == list(replicas) and not is_moving(partition)

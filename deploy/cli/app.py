@@ -15,6 +15,7 @@ from typing import Annotated
 import typer
 
 from ... import __version__
+from ...client.operations.status.health import is_majority
 from ...client.security import FILE_VARIABLE
 from ..machine.client_settings import settings_path
 from ..machine.errors import ClusterStateError, DeployError, PortInUseError
@@ -158,7 +159,7 @@ def up(
         return
     votes = [not spec.is_combined or states[spec.name] is ProcessState.RUNNING for spec in cluster.layout.controllers]
     only_down = set(states.values()) <= {ProcessState.DOWN, ProcessState.RUNNING}
-    if 2 * (sum(votes) + 1) <= len(votes) and only_down:
+    if not is_majority(sum(votes) + 1, len(votes)) and only_down:
         # A controller in its own process can start without a quorum. One that shares a process with a broker would
         # wait.
         raise DeployError(

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
+from ...client.operations.wording import did_you_mean
 from ...client.structs import ConsumerRecord
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import did_you_mean, reachable_servers
+from ..terminal.output import reachable_servers
 
 if TYPE_CHECKING:
     from ...client.consumer import Consumer

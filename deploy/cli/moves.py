@@ -1,141 +1,143 @@
-"""Moves partitions to other brokers, a few at a time. For `klamm rebalance`, `klamm partitions reassign --wait`, `klamm
-broker replace` and `klamm broker drain`.
-
-The controllers carry out each move, so those that have begun go on if the command ends. Nothing else is kept: the next
-run plans again from what the cluster looks like then.
-"""
+"""What the commands that move partitions share: the option --throttle, and how they print plans and progress."""
 
 from __future__ import annotations
 
+import re
 import sys
-import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from typing import Final
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 import typer
 
-from ...client.admin import Admin
-from ...client.operations.reassignment import Assignment, target_of
-from ...client.structs import PartitionInfo
-from ...proto.errors import KafkaError, KafkaTimeoutError, UnknownTopicOrPartitionError
+from ...client.operations.move_plan import MovePlan
+from ...client.operations.moves import MoveProgress, move_partitions
+from ...client.operations.reassignment import target_of
+from ...client.operations.throttle import throttled
+from ...client.operations.wording import id_list
+from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import say
-from .move_plan import Plan, count_of, ids, name_of, size_text
-from .throttle import throttled
+from ..terminal.output import print_json, print_table, say
 
-_POLL_SECONDS: Final = 0.5
+if TYPE_CHECKING:
+    from ...client.admin import Admin
+
+FILE_VERSION: Final = 1
+"""The version of the files of kafka-reassign-partitions."""
 _INTERRUPTED: Final = 130
+_UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
+_SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,3})?)\s*([kmg]i?)?b?(?:/s)?", re.IGNORECASE | re.ASCII)
 
 
-def all_partitions(admin: Admin) -> list[PartitionInfo]:
-    return [partition for topic in admin.describe_topics() for partition in topic.partitions]
+def parse_rate(text: str | None) -> int | None:
+    """Reads bytes per second, such as 50MB or 10MiB. :raises typer.BadParameter: it has another form, or is 0"""
+    if text is None:
+        return None
+    found = _SIZE.fullmatch(text.strip())
+    rate = int(float(found[1]) * _UNITS[(found[2] or "").lower()]) if found else 0
+    if rate < 1:
+        raise typer.BadParameter(f"{text!r} must be bytes per second, such as 50MB", param_hint="--throttle")
+    return rate
 
 
-def sizes_of_partitions(admin: Admin) -> dict[TopicPartition, int]:
-    """The size of each partition: that of its largest replica, as others may still be copied. Empty if a broker that
-    counts as running does not answer: a plan is possible without sizes.
-    """
-    sizes: dict[TopicPartition, int] = {}
-    try:
-        folders = admin.describe_log_dirs()
-    except KafkaTimeoutError as error:
-        say(f"The plan does not consider the sizes of partitions: {error}", sys.stderr)
-        return sizes
-    for folder in folders.values():
-        for partition, size_bytes in folder.log_sizes.items():
-            sizes[partition] = max(size_bytes, sizes.get(partition, 0))
-    return sizes
-
-
-def move(admin: Admin, plan: Plan, at_once: int | None = None, bytes_per_second: int | None = None) -> None:
-    """Moves at most `at_once` partitions at a time, by default all, and returns when all replicas are in place.
-
-    :raises KafkaError: somebody has cancelled a move, or has changed its target
-    :raises typer.Exit: after Ctrl-C
-    """
-    if plan.after or bytes_per_second is not None:  # the throttle of a killed run may have to go
-        with throttled(admin, plan, bytes_per_second), _told_how_to_go_on():
-            _carry_out(admin, plan, at_once or len(plan.after))
-
-
-def _carry_out(admin: Admin, plan: Plan, at_once: int) -> None:
-    """Reports on standard error."""
-    # Moves that copy nothing take no time, so they come first.
-    waiting = sorted(plan.after, key=lambda partition: (plan.copied_bytes(partition), partition))
-    begun: dict[TopicPartition, bool] = {}  # True once the cluster has been seen to move it
-    done_bytes, told = 0, ""
-    while True:
-        known = {name_of(partition): partition for partition in all_partitions(admin)}
-        for name in [*begun]:
-            partition = known.get(name)
-            if partition is None or is_at(partition, plan.after[name]):  # None: the topic was deleted
-                done_bytes += plan.copied_bytes(name)
-                del begun[name]
-            elif partition.adding_replicas or partition.removing_replicas:
-                begun[name] = True
-            elif begun[name]:
-                raise KafkaError(f"the move of {name} was cancelled; its replicas are {ids(partition.replicas)}")
-        left = len(waiting) + len(begun)
-        progress = f"{count_of(left, 'partition')} left to move, {size_text(plan.total_bytes - done_bytes)} to copy"
-        dead = [partition for name in begun if (partition := known.get(name)) is not None and partition.leader is None]
-        progress += f"\n{_way_out(dead)}" if dead else ""
-        if left and progress != told:
-            say(progress, sys.stderr)
-            told = progress
-        if not left:
-            return
-        _begin(admin, plan, waiting, begun, known, at_once)
-        time.sleep(_POLL_SECONDS)
-
-
-def _begin(
-    admin: Admin,
-    plan: Plan,
-    waiting: list[TopicPartition],
-    begun: dict[TopicPartition, bool],
-    known: Mapping[TopicPartition, PartitionInfo],
-    at_once: int,
-) -> None:
-    """Starts waiting moves until `at_once` are under way."""
-    start: Assignment = {}
-    while waiting and len(begun) < at_once:
-        name = waiting.pop(0)
-        begun[name] = False
-        partition = known.get(name)
-        if partition is not None and target_of(partition) != plan.after[name]:
-            start[name] = plan.after[name]
-    if start:
+def carry_out(admin: Admin, plan: MovePlan, at_once: int | None = None, bytes_per_second: int | None = None) -> None:
+    """Moves the partitions, and reports on standard error. :raises typer.Exit: after Ctrl-C"""
+    with throttled(admin, plan, bytes_per_second, on_retry=_say_retry, on_not_removed=_say_throttle_stays):
         try:
-            admin.alter_partition_reassignments(dict(start.items()))
-        except UnknownTopicOrPartitionError:
-            pass  # deleted since; the next look at the cluster shows it
+            move_partitions(admin, plan, _say_progress, at_once)
+        except KeyboardInterrupt:
+            say(
+                "\nStopped. Moves that have begun go on, without a throttle, and no others begin. To go on, run the "
+                "same command again. To stay with the old replicas instead, run: klamm partitions cancel",
+                sys.stderr,
+            )
+            raise typer.Exit(_INTERRUPTED) from None
 
 
-def is_at(partition: PartitionInfo, replicas: Sequence[int]) -> bool:
-    """True if the partition has these replicas, and none is being added or removed."""
-    return list(partition.replicas) == list(replicas) and not partition.adding_replicas + partition.removing_replicas
+def _say_progress(progress: MoveProgress) -> None:
+    text = f"{count_of(progress.partitions_left, 'partition')} left to move, {size_text(progress.bytes_left)} to copy"
+    say(f"{text}\n{_advice_for(progress.leaderless)}" if progress.leaderless else text, sys.stderr)
 
 
-def _way_out(dead: list[PartitionInfo]) -> str:
-    """Says what to do about partitions that nobody can copy."""
-    first = f"{dead[0].topic}:{dead[0].partition}"
+def _advice_for(leaderless: Sequence[TopicPartition]) -> str:
+    first = f"{leaderless[0].topic}:{leaderless[0].partition}"
     return (
-        f"{count_of(len(dead), 'partition')} cannot move, because no broker with a complete copy is running. Start "
-        "that broker again. If it is lost for good, accept the loss of records: klamm partitions elect-leaders "
-        f"--election-type unclean {first}{' ...' if len(dead) > 1 else ''}"
+        f"{count_of(len(leaderless), 'partition')} cannot move, because no broker with a complete copy is running. "
+        "Start that broker again. If it is lost for good, accept the loss of records: klamm partitions elect-leaders "
+        f"--election-type unclean {first}{' ...' if len(leaderless) > 1 else ''}"
     )
 
 
-@contextmanager
-def _told_how_to_go_on() -> Iterator[None]:
-    """After Ctrl-C, says what becomes of the moves. :raises typer.Exit: with the code of an interrupted program"""
-    try:
-        yield
-    except KeyboardInterrupt:
-        say(
-            "\nStopped. Moves that have begun go on, without a throttle, and no others begin. To go on, run the same "
-            "command again. To stay with the old replicas instead, run: klamm partitions cancel",
-            sys.stderr,
+def _say_retry(error: KafkaError) -> None:
+    say(f"The throttle cannot be removed yet: {error}", sys.stderr)
+
+
+def _say_throttle_stays() -> None:
+    say(
+        "The throttle is still set, and slows down replicas that are not in sync. To remove it, run the same command "
+        "again when the cluster is well",
+        sys.stderr,
+    )
+
+
+def warn_of_unknown_sizes(plan: MovePlan) -> None:
+    """Says on standard error if the plan was made without the sizes of partitions."""
+    if plan.sizes_error is not None:
+        say(f"The plan does not consider the sizes of partitions: {plan.sizes_error}", sys.stderr)
+
+
+def print_plan(plan: MovePlan, as_json: bool) -> None:
+    """Prints tables, or JSON in the format of kafka-reassign-partitions with the bytes that each move copies."""
+    warn_of_unknown_sizes(plan)
+    if as_json:
+        entries = [
+            {**name._asdict(), "replicas": replicas, "copied_bytes": plan.copied_bytes(name)}
+            for name, replicas in sorted(plan.after.items())
+        ]
+        print_json({"version": FILE_VERSION, "partitions": entries})
+        return
+    if not plan.after:
+        print("Nothing has to move.")
+        return
+    rows = [
+        (*name, id_list(plan.before[name].replicas), id_list(replicas), size_text(plan.copied_bytes(name)))
+        for name, replicas in sorted(plan.after.items())
+    ]
+    print_table(("topic", "partition", "replicas now", "new replicas", "copies"), rows)
+    print_table(("broker", "rack", "replicas", "leaders", "data"), _broker_rows(plan))
+    say(f"{count_of(len(plan.after), 'partition')} would change, and {size_text(plan.total_bytes)} be copied.")
+
+
+def _broker_rows(plan: MovePlan) -> list[tuple[object, ...]]:
+    """What each broker holds now and afterwards."""
+    brokers = plan.brokers
+    counts = [[Counter[int](), Counter[int](), Counter[int]()] for _ in range(2)]
+    for name, partition in plan.before.items():
+        now = target_of(partition)
+        for (held, led, size_bytes), replicas in zip(counts, (now, plan.after.get(name, now)), strict=True):
+            held.update(replicas)
+            led.update(replicas[:1])
+            for broker in replicas:
+                size_bytes[broker] += plan.sizes.get(name, 0)
+    now_counts, new_counts = counts
+    return [
+        (
+            f"broker-{broker}",
+            brokers[broker].rack if broker in brokers else None,
+            *(f"{old[broker]} -> {new[broker]}" for old, new in zip(now_counts[:2], new_counts[:2], strict=True)),
+            f"{size_text(now_counts[2][broker])} -> {size_text(new_counts[2][broker])}",
         )
-        raise typer.Exit(_INTERRUPTED) from None
+        for broker in sorted({*brokers, *now_counts[0], *new_counts[0]})
+    ]
+
+
+def size_text(size_bytes: int) -> str:
+    """A size with up to three digits, such as 12.3 MB."""
+    power = min(4, max(0, (len(str(size_bytes)) - 1) // 3))
+    number = size_bytes / 1000**power
+    return f"{number:.0f} B" if not power else f"{number:.{2 - min(2, len(str(int(number))) - 1)}f} {' kMGT'[power]}B"
+
+
+def count_of(number: int, what: str) -> str:
+    """Returns "1 partition" or "2 partitions"."""
+    return f"{number} {what}{'' if number == 1 else 's'}"

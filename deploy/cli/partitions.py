@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import Any
 
 from ...client.admin import Admin
-from ...client.operations.reassignment import Assignment, plan_exchange, plan_spread, with_workers
-from ...client.structs import BrokerInfo, PartitionInfo
+from ...client.operations.brokers import find_broker, unregister_with_workers
+from ...client.operations.move_plan import plan_assignment, plan_balance, plan_replacement, plan_replicas
+from ...client.operations.moves import cancel_moves
+from ...client.operations.partitions import Scope, all_partitions, name_of, select_partitions
+from ...client.operations.reassignment import Assignment
+from ...client.operations.wording import id_list
 from ...proto.errors import (
-    BrokerIdNotRegisteredError,
     ErrorCode,
     KafkaConfigurationError,
     KafkaError,
-    UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import connected_admin, did_you_mean, fail, print_json, print_table, say
-from .groups import Scope
-from .move_plan import FILE_VERSION, Plan, count_of, ids, name_of, print_plan
-from .moves import all_partitions, is_at, move, sizes_of_partitions
+from ..terminal.output import connected_admin, fail, print_json, print_table, say
+from .moves import FILE_VERSION, carry_out, count_of, print_plan, warn_of_unknown_sizes
 
 
 def reassign(
@@ -36,33 +36,21 @@ def reassign(
 ) -> None:
     """Prints the new replicas, and with `execute` starts to move. `scope` None means all topics."""
     with connected_admin(bootstrap_servers) as admin:
-        every = all_partitions(admin)
-        chosen = _chosen(every, scope)
-        targets = {broker.broker_id: broker for broker in known_brokers(admin, brokers)}
-        sizes = sizes_of_partitions(admin)
         if file is not None:
-            after = _read_plan(file)
-            named: dict[str, set[int]] = {}
-            for topic, partition in after:
-                named.setdefault(topic, set()).add(partition)
-            _chosen(every, {topic: frozenset(numbers) for topic, numbers in named.items()})
-        elif replicas is not None:
-            after = {name_of(each): list(replicas) for each in chosen if not is_at(each, replicas)}
+            plan = plan_assignment(admin, _read_plan(file))
         else:
-            racks = {number: broker.rack for number, broker in targets.items()}
-            after = plan_spread(every, racks, moved=chosen, balance=True, sizes=sizes, workers=known_workers(admin))
-        plan = Plan({name_of(partition): partition for partition in every}, after, sizes)
-        print_plan(plan, targets, as_json)
-        if not after:
+            plan = plan_balance(admin, scope, brokers) if replicas is None else plan_replicas(admin, scope, replicas)
+        print_plan(plan, as_json)
+        if not plan.after:
             return
         if not execute:
             if not as_json:
                 say("Nothing was changed. To move the partitions, add --execute.")
             return
         if wait:
-            move(admin, plan)
+            carry_out(admin, plan)
         else:
-            admin.alter_partition_reassignments(dict(after.items()))
+            admin.alter_partition_reassignments(dict(plan.after.items()))
     if not as_json:
         say("All replicas are in place." if wait else "Moving. To see how far it is: klamm partitions reassignments")
 
@@ -75,7 +63,7 @@ def reassignments(bootstrap_servers: str | None, as_json: bool) -> None:
         print_json([{**move._asdict(), "topic_partition": move.topic_partition._asdict()} for move in moving])
     elif moving:
         rows = [
-            (*move.topic_partition, *map(ids, (move.replicas, move.adding_replicas, move.removing_replicas)))
+            (*move.topic_partition, *map(id_list, (move.replicas, move.adding_replicas, move.removing_replicas)))
             for move in moving
         ]
         print_table(("topic", "partition", "replicas", "adding", "removing"), rows)
@@ -86,10 +74,7 @@ def reassignments(bootstrap_servers: str | None, as_json: bool) -> None:
 def cancel(bootstrap_servers: str | None, scope: Scope | None) -> None:
     """Ends moves, so that the old replicas stay. `scope` None means all of them."""
     with connected_admin(bootstrap_servers) as admin:
-        moving = admin.list_partition_reassignments()
-        chosen = [p for p in moving if scope is None or (p.topic in scope and _is_in(scope[p.topic], p.partition))]
-        if chosen:
-            admin.alter_partition_reassignments(dict.fromkeys(chosen))
+        chosen = cancel_moves(admin, scope)
     say(f"Cancelled {count_of(len(chosen), 'move')}.")
 
 
@@ -98,9 +83,9 @@ def elect_leaders(bootstrap_servers: str | None, scope: Scope | None, unclean: b
     with connected_admin(bootstrap_servers) as admin:
         chosen = None
         if scope is not None:
-            chosen = [TopicPartition(p.topic, p.partition) for p in _chosen(all_partitions(admin), scope)]
+            chosen = [name_of(p) for p in select_partitions(all_partitions(admin), scope)]
         results = dict(sorted(admin.elect_leaders(chosen, unclean=unclean).items()))
-        leaders = {TopicPartition(p.topic, p.partition): p.leader for p in all_partitions(admin)}
+        leaders = {name_of(p): p.leader for p in all_partitions(admin)}
     not_needed = [p for p, error in results.items() if _code(error) is ErrorCode.ELECTION_NOT_NEEDED]
     failed = {p: error for p, error in results.items() if error is not None and p not in not_needed}
     elected = [p for p in results if p not in failed and p not in not_needed]
@@ -132,27 +117,14 @@ def replace_broker(bootstrap_servers: str | None, old: int, new: int | None, byt
     down is then unregistered.
     """
     with connected_admin(bootstrap_servers) as admin:
-        known = known_brokers(admin, [old] if new is None else [old, new])
-        workers = known_workers(admin)
-        leaving = with_workers(old, workers)
-        if new in leaving:
-            raise KafkaError("a broker cannot replace itself; name another one")
-        if new is not None and known[-1].fenced:
-            raise KafkaError(f"broker-{new} is not running; start it first")
-        every, sizes = all_partitions(admin), sizes_of_partitions(admin)
-        held = [partition for partition in every if not leaving.isdisjoint(partition.replicas)]
-        racks = {each.broker_id: each.rack for each in known_brokers(admin, None) if each.broker_id not in leaving}
-        if new is None:
-            after = plan_spread(every, racks, moved=held, balance=False, sizes=sizes, workers=workers)
-        else:
-            after = plan_exchange(every, old, new, racks, sizes=sizes, workers=workers)
-        plan = Plan({name_of(partition): partition for partition in every}, after, sizes).with_moves_of(held)
-        move(admin, plan, bytes_per_second=bytes_per_second)
+        plan = plan_replacement(admin, old, new)
+        warn_of_unknown_sizes(plan)
+        carry_out(admin, plan, bytes_per_second=bytes_per_second)
         if plan.after:
             say(f"Moved {count_of(len(plan.after), 'partition')} from broker-{old} to {_name(new)}.")
         else:
             say(f"broker-{old} has no partitions.")
-        if known_brokers(admin, [old])[0].fenced:
+        if find_broker(admin.describe_cluster().brokers, old).fenced:
             _unregister(admin, old)
         else:
             say(f"broker-{old} is still running. After you have stopped it, run: klamm broker unregister {old}")
@@ -165,55 +137,14 @@ def unregister_broker(bootstrap_servers: str | None, broker: int) -> None:
 
 
 def _unregister(admin: Admin, broker: int) -> None:
-    # The broker comes last, so that the same command can be given again if a worker is refused.
-    for each in (*sorted(with_workers(broker, known_workers(admin)) - {broker}), broker):
-        admin.unregister_broker(each)
-        say(f"Unregistered broker-{each}.")
+    unregister_with_workers(admin, broker, lambda each: say(f"Unregistered broker-{each}."))
 
 
 def _name(new: int | None) -> str:
     return "the other brokers" if new is None else f"broker-{new}"
 
 
-def known_workers(admin: Admin) -> dict[int, int]:
-    """Returns all registered workers, each with the broker that has started it."""
-    return {each.broker_id: each.worker_of for each in admin.describe_cluster().brokers if each.worker_of is not None}
-
-
-def known_brokers(admin: Admin, wanted: Sequence[int] | None) -> list[BrokerInfo]:
-    """Returns these brokers, or by default all that are running. :raises BrokerIdNotRegisteredError: one is unknown"""
-    brokers = {broker.broker_id: broker for broker in admin.describe_cluster().brokers}
-    for broker in wanted or ():
-        if broker not in brokers:
-            raise BrokerIdNotRegisteredError(
-                f"there is no broker-{broker}; the brokers are {', '.join(f'broker-{known}' for known in brokers)}"
-            )
-    if wanted is None:
-        return [broker for broker in brokers.values() if not broker.fenced]
-    return [brokers[broker] for broker in wanted]
-
-
 # --- partitions and plans --------------------------------------------------------------------------------------------
-
-
-def _chosen(partitions: list[PartitionInfo], scope: Scope | None) -> list[PartitionInfo]:
-    """:raises UnknownTopicOrPartitionError: a topic or partition of the scope does not exist"""
-    if scope is None:
-        return partitions
-    known = {(partition.topic, partition.partition) for partition in partitions}
-    for topic, numbers in scope.items():
-        missing = [number for number in numbers or (0,) if (topic, number) not in known]
-        if missing:
-            hint = did_you_mean(topic, {partition.topic for partition in partitions})
-            is_known = (topic, 0) in known
-            raise UnknownTopicOrPartitionError(
-                f"topic {topic!r} has no partition {missing[0]}" if is_known else f"there is no topic {topic!r}{hint}"
-            )
-    return [p for p in partitions if p.topic in scope and _is_in(scope[p.topic], p.partition)]
-
-
-def _is_in(numbers: frozenset[int], partition: int) -> bool:
-    return not numbers or partition in numbers
 
 
 def _read_plan(file: Path) -> Assignment:

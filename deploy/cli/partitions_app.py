@@ -4,6 +4,7 @@ implements them.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Set
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -222,16 +223,16 @@ def may_stop(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None
         cli_maintenance.may_stop(bootstrap_servers, number)
 
 
-def _scope(topics: list[str] | None) -> dict[str, frozenset[int]] | None:
+def _scope(topics: list[str] | None) -> Mapping[str, Set[int]] | None:
     from .groups import parse_scope
 
     return parse_scope(topics, "TOPIC") if topics else None
 
 
 def _rate(throttle: str | None) -> int | None:
-    from .throttle import parse_rate
+    from .moves import parse_rate
 
-    return None if throttle is None else parse_rate(throttle)
+    return parse_rate(throttle)
 
 
 def rebalance(

@@ -11,8 +11,9 @@ from uuid import uuid4
 
 import typer
 
+from ...client.operations.wording import did_you_mean
 from ...proto.errors import KafkaError, KafkaTimeoutError, UnknownTopicOrPartitionError
-from ..terminal.output import connected_admin, did_you_mean, parse_pairs, print_json, reachable_servers, say
+from ..terminal.output import connected_admin, parse_pairs, print_json, reachable_servers, say
 
 if TYPE_CHECKING:
     from ...client.producer import Producer

@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-from ...proto.errors import NodeNotReadyError
-from ..machine.cluster_status import ClusterStatus
+from ...client.operations.status.cluster_status import ClusterStatus, wait_until_healthy
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import StandingCluster, exists, no_cluster
 from ..terminal.output import Json, Servers, client_errors, reachable_servers, say
 from .nodes import FOLDER, Folder
-
-POLL_SECONDS: Final = 0.5
 
 
 def status(
@@ -33,7 +29,7 @@ def status(
     """Show the state of controllers, brokers and topics. The exit code is 0 if all is well, and otherwise 1."""
     ask = _remote(bootstrap_servers) if bootstrap_servers is not None and folder == FOLDER else _local(folder)
     with client_errors():
-        found = _wait(ask, time.monotonic() + timeout) if wait else ask()
+        found = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
         _show(found, as_json)
 
 
@@ -44,7 +40,7 @@ def _local(folder: Path) -> Callable[[], ClusterStatus]:
 
 
 def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
-    from ..machine.remote_status import remote_status  # imported here, because it imports grpc
+    from ...client.operations.status.remote import remote_status  # imported here, because it imports grpc
 
     servers: list[str | None] = []
 
@@ -56,28 +52,8 @@ def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
     return ask
 
 
-def _wait(ask: Callable[[], ClusterStatus], deadline: float) -> ClusterStatus:
-    """Returns the first healthy state, or the last one when the time is over. Says on standard error what it waits for.
-
-    :raises NodeNotReadyError: no broker responds, and the time is over
-    """
-    told = ""
-    while True:
-        try:
-            found: ClusterStatus | NodeNotReadyError = ask()
-        except NodeNotReadyError as error:
-            found = error
-        if isinstance(found, ClusterStatus) and found.healthy:
-            return found
-        if time.monotonic() + POLL_SECONDS > deadline:
-            if isinstance(found, NodeNotReadyError):
-                raise found
-            return found
-        problems = ", ".join(found.problems) if isinstance(found, ClusterStatus) else str(found)
-        if problems != told:
-            say(f"Waiting: {problems}", sys.stderr)
-            told = problems
-        time.sleep(POLL_SECONDS)
+def _say_waiting(problems: list[str]) -> None:
+    say(f"Waiting: {', '.join(problems)}", sys.stderr)
 
 
 def _show(found: ClusterStatus, as_json: bool) -> None:

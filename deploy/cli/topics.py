@@ -5,6 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from ...client.consume.positions import EARLIEST, LATEST
+from ...client.operations.offsets import offsets_by_time
+from ...client.operations.partitions import name_of
+from ...client.operations.status.health import is_under_replicated
+from ...client.operations.wording import id_list
 from ...client.structs import (
     BrokerAddress,
     ConfigEntry,
@@ -16,7 +20,6 @@ from ...client.structs import (
     TopicInfo,
 )
 from ...proto.errors import KafkaError, TopicAlreadyExistsError
-from ...proto.identifiers import TopicPartition
 from ..terminal.output import (
     connected_admin,
     parse_pairs,
@@ -118,19 +121,10 @@ def offsets(bootstrap_servers: str | None, names: list[str] | None, as_json: boo
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
             topics = admin.describe_topics(names)
-        partitions = [TopicPartition(topic.name, each.partition) for topic in topics for each in topic.partitions]
-        led = [
-            TopicPartition(each.topic, each.partition)
-            for topic in topics
-            for each in topic.partitions
-            if each.leader is not None
-        ]
-        starts = admin.list_offsets(dict.fromkeys(led, EARLIEST))
-        ends = admin.list_offsets(dict.fromkeys(led, LATEST))
-    rows = []
-    for partition in partitions:
-        start, end = starts.get(partition), ends.get(partition)
-        rows.append((*partition, None if start is None else start.offset, None if end is None else end.offset))
+        described = [partition for topic in topics for partition in topic.partitions]
+        partitions = [name_of(partition) for partition in described]
+        found = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described)
+    rows = [(*name, *(found.get(name, {}).get(at) for at in (EARLIEST, LATEST))) for name in partitions]
     if as_json:
         columns = ("topic", "partition", "log_start_offset", "log_end_offset")
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
@@ -189,8 +183,7 @@ def _with_problems(topic: TopicInfo, under_replicated: bool, unavailable: bool) 
         partitions=tuple(
             partition
             for partition in topic.partitions
-            if (under_replicated and len(partition.isr) < len(partition.replicas))
-            or (unavailable and partition.leader is None)
+            if (under_replicated and is_under_replicated(partition)) or (unavailable and partition.leader is None)
         )
     )
 
@@ -211,26 +204,23 @@ def _full_brokers(admin: Admin) -> set[int]:
 def _state(topic: TopicInfo, full_brokers: set[int]) -> str:
     offline = sum(partition.leader is None for partition in topic.partitions)
     full = sum(partition.leader in full_brokers for partition in topic.partitions)
-    under = sum(len(partition.isr) < len(partition.replicas) for partition in topic.partitions)
+    under = sum(map(is_under_replicated, topic.partitions))
     problems = [f"{offline} offline"] * bool(offline) + [f"{under} under-replicated"] * bool(under)
     problems += [f"{full} on a full disk"] * bool(full)
     return ", ".join(problems) or "healthy"
 
 
 def _row(partition: PartitionInfo) -> tuple[object, ...]:
-    def ids(brokers: tuple[int, ...]) -> str | None:
-        return ",".join(map(str, brokers)) or None
-
     return (
         partition.partition,
         "none" if partition.leader is None else partition.leader,
         partition.leader_epoch,
-        ids(partition.replicas),
-        ids(partition.isr),
-        ids(partition.offline_replicas),
-        ids(partition.adding_replicas),
-        ids(partition.removing_replicas),
-        ids(partition.eligible_leader_replicas),
+        id_list(partition.replicas),
+        id_list(partition.isr),
+        id_list(partition.offline_replicas),
+        id_list(partition.adding_replicas),
+        id_list(partition.removing_replicas),
+        id_list(partition.eligible_leader_replicas),
     )
 
 

@@ -11,10 +11,11 @@ from typing import Any, Final
 import typer
 
 from ...client.admin import Admin
+from ...client.operations.wording import did_you_mean
 from ...client.structs import OpenTransaction, TransactionDescription
 from ...proto.errors import KafkaError, TransactionalIdNotFoundError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import connected_admin, did_you_mean, print_json, print_table, say, without_empty_columns
+from ..terminal.output import connected_admin, print_json, print_table, say, without_empty_columns
 
 _STATES: Final = ("Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "Dead")
 

@@ -9,8 +9,9 @@ from typing import Final
 
 import typer
 
+from ...client.operations.wording import did_you_mean
 from ...client.security import FILE_VARIABLE, settings_in_file
-from ..terminal.output import connected_admin, did_you_mean, fail, print_json, print_table
+from ..terminal.output import connected_admin, fail, print_json, print_table
 
 PASSWORD_LENGTH_MAX: Final = 4096
 

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
+from ...client.operations.status.health import is_under_replicated
 from ...proto.broker_pb2 import TopicDescription
 from ..local import LocalCluster
 from ..machine.errors import ClusterStateError
@@ -136,7 +137,7 @@ class FaultScript:
 
     def _all_in_sync(self) -> bool:
         topic = self._topic_now()
-        return topic is not None and all(len(p.isr) == len(p.replicas) for p in topic.partitions)
+        return topic is not None and not any(map(is_under_replicated, topic.partitions))
 
     def _is_out_of_every_isr(self, broker: int) -> bool:
         topic = self._topic_now()

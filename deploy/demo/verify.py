@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ...client import Consumer
+from ...client.operations.status.health import is_under_replicated
 from ...proto.identifiers import TopicPartition
 from ..local import LocalCluster
 from ..machine.errors import WaitTimeoutError
@@ -48,7 +49,7 @@ def converged_high_watermarks(cluster: LocalCluster, topic: str) -> list[int]:
 
     def converged() -> list[int] | None:
         description = cluster.observer.topic(topic)
-        if description is None or any(len(p.isr) < len(p.replicas) for p in description.partitions):
+        if description is None or any(map(is_under_replicated, description.partitions)):
             return None
         high_watermarks = cluster.observer.high_watermarks(description)
         for partition in description.partitions:

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 import grpc
 
+from ...client.operations.status.cluster_status import active_controller
 from ...proto.broker_pb2 import (
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -98,10 +99,7 @@ class ClusterObserver:
 
     def active_controller(self) -> str | None:
         """Returns the name of the active controller, or None."""
-        quorum = self.quorum()
-        if quorum is None or quorum.active_controller_id < 0:
-            return None
-        return f"{CONTROLLER}-{quorum.active_controller_id}"
+        return active_controller(self.quorum())
 
     def quorum_is_whole(self) -> bool:
         """True if all controllers have the whole metadata log."""

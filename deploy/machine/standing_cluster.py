@@ -22,12 +22,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
+from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.transport.node_network import TCP
 from .cluster_processes import ClusterProcesses
-from .cluster_status import ClusterStatus, cluster_status
 from .errors import ClusterStateError, NodeStateError, PortInUseError
 from .launcher import LAUNCHER
 from .layout import CONTROLLER, ClusterLayout, NodeSpec, lay_out, local_network, process_count
+from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
 from .quorum_formation import load_or_draw_quorum_id, write_whole
@@ -208,7 +209,7 @@ class StandingCluster:
     def status(self) -> ClusterStatus:
         """Returns the current state."""
         with self._observer() as observer:
-            return cluster_status(self.layout, self.processes, observer)
+            return local_status(self.layout, self.processes, observer)
 
     def states(self) -> dict[str, ProcessState]:
         """Returns the state of each node's process, by name."""

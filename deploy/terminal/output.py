@@ -10,12 +10,12 @@ import shutil
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from difflib import get_close_matches
 from textwrap import wrap
 from typing import TYPE_CHECKING, Annotated, Any, TextIO
 
 import typer
 
+from ...client.operations.wording import did_you_mean
 from ...proto.errors import (
     ErrorCode,
     GroupIdNotFoundError,
@@ -166,12 +166,6 @@ def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
             raise NodeNotReadyError(f"{str(error).rstrip('.!')}. {_WHICH_PORT}") from None
     say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {found}", sys.stderr)
     return connect(found), found
-
-
-def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Returns a hint for an error message about an unknown name, or an empty text if no known name is similar."""
-    near = get_close_matches(word, known, n=1)
-    return f" (did you mean {near[0]!r}?)" if near else ""
 
 
 @contextmanager

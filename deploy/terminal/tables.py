@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ..machine.cluster_status import ClusterStatus, NodeStatus, TopicStatus
-from ..machine.layout import CONTROLLER
+from ...client.operations.status.cluster_status import CONTROLLER, ClusterStatus, NodeStatus, TopicStatus
 from .output import print_table, without_empty_columns
 
 HEALTHY_TOPICS_SHOWN: Final = 20

@@ -24,6 +24,7 @@ from ...admin import AsyncAdmin
 from ...admin.security import StoredCredential
 from ...async_consumer import AsyncConsumer
 from ...config import REQUEST_SIZE_MAX
+from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
 from ...structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
@@ -45,8 +46,6 @@ _NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}
 _UNCONFIRMED_MAX: Final = 50_000
 _LOOKS: Final = 300
 _LOOK_MS: Final = 100
-_EARLIEST: Final = -2
-_LATEST: Final = -1
 
 
 @dataclass(slots=True)
@@ -212,7 +211,7 @@ async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTop
     settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
     if "delete" not in settings["cleanup.policy"]:
         return False
-    starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
+    starts = await admin.list_offsets(dict.fromkeys(partitions, EARLIEST))
     if any(start is not None and start.offset for start in starts.values()):
         return True
     retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
@@ -278,8 +277,8 @@ async def _done(
             f"{topic.partitions}; delete it first, or leave it out"
         )
     partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
-    starts = await admin.list_offsets(dict.fromkeys(partitions, _EARLIEST))
-    ends = await admin.list_offsets(dict.fromkeys(partitions, _LATEST))
+    starts = await admin.list_offsets(dict.fromkeys(partitions, EARLIEST))
+    ends = await admin.list_offsets(dict.fromkeys(partitions, LATEST))
     counts = []
     for partition in partitions:
         first, end = starts[partition], ends[partition]

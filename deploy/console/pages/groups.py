@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Mapping, Set
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Iterable, Mapping
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -13,26 +10,13 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ....client import AsyncAdmin, TopicPartition
+from ....client import TopicPartition
+from ....client.consume.positions import EARLIEST, LATEST
+from ....client.operations.lag import PartitionLag, partition_lags
+from ....client.operations.offset_reset import DEAD, OffsetReset
+from ....client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ....proto.errors import GroupIdNotFoundError
 from ..site import OFFSETS_MS_MAX, change, hurried, render, rows_of, text_of, time_ms_of, visit_of
-
-_EARLIEST: Final = -2
-_LATEST: Final = -1
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    """One partition of a group. `new` is where its offset would go."""
-
-    partition: TopicPartition
-    committed: int | None
-    end: int | None
-    new: int | None = None
-
-    @property
-    def lag(self) -> int | None:
-        return None if self.committed is None or self.end is None else max(0, self.end - self.committed)
 
 
 async def listing(request: Request) -> Response:
@@ -46,36 +30,35 @@ async def listing(request: Request) -> Response:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Wish:
-    """Where to move the offsets of a group: "start", "end", "offset" or "time". Empty if they are not to be moved."""
-
-    to: str = ""
-    at: int = 0  # an offset, or milliseconds since 1970
-    only: str = ""  # a partition such as orders-0; empty: all
-
-    @classmethod
-    def of(cls, given: Mapping[str, str]) -> Wish:
-        """:raises ValueError: the number or the time is not valid"""
-        to, at = given.get("to", ""), given.get("at", "").strip()
-        if to not in ("", "start", "end", "offset", "time"):
-            raise ValueError("choose start, end, offset or time")
-        if to == "offset" and not at.isdecimal():
-            raise ValueError("enter the offset, a whole number")
-        return cls(to, int(at) if to == "offset" else time_ms_of(at) if to == "time" else 0, given.get("partition", ""))
-
-    @property
-    def asked(self) -> int | None:
-        """What the brokers are asked for, beside the ends of the logs."""
-        return {"start": _EARLIEST, "offset": _EARLIEST, "time": self.at}.get(self.to)
-
-    def new_offset(self, partition: TopicPartition, found: int | None, end: int | None) -> int | None:
-        """The new offset, within the log. None: it stays. `found` is the answer to `asked`."""
-        if not self.to or end is None or self.only not in ("", f"{partition.topic}-{partition.partition}"):
+def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
+    """Reads the form "Reset offsets". None if it was not sent. :raises ValueError: a field is not valid"""
+    at = query.get("at", "").strip()
+    match query.get("to", ""):
+        case "":
             return None
-        if self.to == "offset":
-            return min(max(self.at, found or 0), end)
-        return end if found is None else found
+        case "start":
+            return OffsetReset(timestamp=EARLIEST)
+        case "end":
+            return OffsetReset(timestamp=LATEST)
+        case "time":
+            return OffsetReset(timestamp=time_ms_of(at))
+        case "offset" if at.isdecimal():
+            return OffsetReset(offset=int(at))
+        case "offset":
+            raise ValueError("enter the offset, a whole number")
+    raise ValueError("choose start, end, offset or time")
+
+
+def new_offsets(
+    reset: OffsetReset, only: str, lags: Iterable[PartitionLag], offsets: Mapping[TopicPartition, OffsetsByTime]
+) -> dict[TopicPartition, int]:
+    """Returns the new offsets, as far as they are known. `only` is a partition such as orders-0, or empty for all."""
+    found = {
+        each.topic_partition: reset.new_offset(each.topic_partition, each.current_offset, offsets[each.topic_partition])
+        for each in lags
+        if each.topic_partition in offsets and only in ("", f"{each.topic}-{each.partition}")
+    }
+    return {partition: offset for partition, offset in found.items() if offset is not None}
 
 
 async def group_page(request: Request) -> Response:
@@ -84,46 +67,35 @@ async def group_page(request: Request) -> Response:
         group = (await admin.describe_consumer_groups([group_id]))[group_id]
     except GroupIdNotFoundError:
         group = None  # it may have offsets all the same
-    wish, error = Wish(), ""
+    reset, error, only = None, "", request.query_params.get("partition", "")
     try:
-        wish = Wish.of(request.query_params)
+        reset = parse_reset(request.query_params)
     except ValueError as refused:
         error = str(refused)
-    rows = await _rows(admin, group_id, await visit_of(request).desk.watcher.without_leader(), wish)
-    if not rows and (group is None or group.state == "Dead"):
+    without_leader = await visit_of(request).desk.watcher.without_leader()
+    committed = await admin.list_consumer_group_offsets(group_id)
+    if not committed and (group is None or group.state == DEAD):
         raise HTTPException(404, f"There is no group {group_id}.")
-    if wish.to and all(row.new is None for row in rows):
-        error = f"There is no {wish.only or 'partition'} with an offset of this group and a leader."
+    led = [each for each in committed if each not in without_leader]
+    offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
+    lags = partition_lags(committed, offsets)
+    new = {} if reset is None else new_offsets(reset, only, lags, offsets)
+    if reset is not None and not new:
+        error = f"There is no {only or 'partition'} with an offset of this group and a leader."
+    changed = {partition: offset for partition, offset in new.items() if offset != committed[partition].offset}
     return render(
         request,
         "group.html",
         group=group,
         group_id=group_id,
-        rows=rows_of(request, rows),
-        lag=sum(row.lag or 0 for row in rows),
+        rows=rows_of(request, lags),
+        lag=sum(each.lag or 0 for each in lags),
         to=request.query_params.get("to", ""),
         given=request.query_params,
         error=error,
-        changes=[
-            f"{row.partition.topic}:{row.partition.partition}:{row.new}"
-            for row in rows
-            if row.new is not None and row.new != row.committed
-        ],
+        changed=changed,
+        changes=[f"{topic}:{number}:{offset}" for (topic, number), offset in changed.items()],
     )
-
-
-async def _rows(admin: AsyncAdmin, group_id: str, without_leader: Set[tuple[str, int]], wish: Wish) -> list[Row]:
-    committed = await admin.list_consumer_group_offsets(group_id)
-    led = [each for each in committed if each not in without_leader]  # the others would be waited for
-    ends, found = await asyncio.gather(
-        admin.list_offsets(dict.fromkeys(led, _LATEST), within_ms=OFFSETS_MS_MAX),
-        admin.list_offsets({} if wish.asked is None else dict.fromkeys(led, wish.asked), within_ms=OFFSETS_MS_MAX),
-    )
-    rows = []
-    for partition, entry in sorted(committed.items()):
-        end, other = (None if (each := some.get(partition)) is None else each.offset for some in (ends, found))
-        rows.append(Row(partition, entry.offset, end, wish.new_offset(partition, other, end)))
-    return rows
 
 
 async def _reset(request: Request, form: FormData) -> str:

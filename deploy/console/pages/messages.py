@@ -18,6 +18,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from ....client import AsyncProducer
+from ....client.consume.positions import LATEST
 from ....proto.errors import KafkaError
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, as_dict, search, tail
@@ -26,7 +27,6 @@ from ..site import OFFSETS_MS_MAX, change, encoded, render, time_ms_of, visit_of
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
 _INCOMPLETE: Final = "incomplete"
-_LATEST: Final = -1
 _STARTS: Final = ("newest", "oldest", "offset", "time")
 
 
@@ -57,7 +57,7 @@ async def _unreadable(request: Request) -> frozenset[int]:
     visit, name = visit_of(request), request.path_params["topic"]
     (topic,) = await visit.admin().describe_topics([name])
     led = {(name, each.partition) for each in topic.partitions} - await visit.desk.watcher.without_leader()
-    told = await visit.admin().list_offsets(dict.fromkeys(led, _LATEST), within_ms=OFFSETS_MS_MAX)
+    told = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
     return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in told)
 
 

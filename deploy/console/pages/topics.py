@@ -10,10 +10,10 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ....client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
+from ....client.consume.positions import EARLIEST, LATEST
+from ....client.operations.status.health import is_under_replicated
 from ....client.structs import ConfigEntry, TopicInfo
 from ..site import OFFSETS_MS_MAX, change, if_allowed, number_of, render, rows_of, text_of, visit_of
-
-_EARLIEST, _LATEST = -2, -1
 
 
 async def listing(request: Request) -> Response:
@@ -32,7 +32,7 @@ async def listing(request: Request) -> Response:
 def _problems(topic: TopicInfo) -> str:
     """What an operator should know, or empty."""
     offline = sum(partition.leader is None for partition in topic.partitions)
-    behind = sum(len(partition.isr) < len(partition.replicas) for partition in topic.partitions)
+    behind = sum(map(is_under_replicated, topic.partitions))
     if offline:
         return f"{offline} without a leader"
     return f"{behind} under-replicated" if behind else ""
@@ -44,7 +44,7 @@ async def topic_page(request: Request) -> Response:
     partitions = rows_of(request, topic.partitions)
     led = [(name, each.partition) for each in partitions.items if each.leader is not None]
     starts, ends = await asyncio.gather(
-        *(admin.list_offsets(dict.fromkeys(led, time), within_ms=OFFSETS_MS_MAX) for time in (_EARLIEST, _LATEST))
+        *(admin.list_offsets(dict.fromkeys(led, time), within_ms=OFFSETS_MS_MAX) for time in (EARLIEST, LATEST))
     )
     resource = ConfigResource(ConfigResourceType.TOPIC, name)
     settings = await if_allowed(admin.describe_configs([resource]))

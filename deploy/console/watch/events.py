@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from ....client.operations.wording import partition_list
 from .view import CUT_OFF, BrokerView, ClusterView, PartitionView
 
-_NAMES_MAX: Final = 3
 _KINDS: Final = ("leader", "moved", "left", "joined")
-"""What can happen to partitions, in the order in which it is told."""
+"""What can happen to partitions, in the order in which it is reported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +209,7 @@ def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
 
 
 def _new_leader(how: str, was: object, leader: object, partitions: list[PartitionView]) -> Event:
-    names, epoch = names_of(partitions), partitions[0].leader_epoch
+    names, epoch = _names(partitions), partitions[0].leader_epoch
     if how == "none":
         return Event(
             "bad",
@@ -247,7 +247,7 @@ def _new_leader(how: str, was: object, leader: object, partitions: list[Partitio
 def _moved(before: object, after: object, partitions: list[PartitionView]) -> Event:
     return Event(
         "info",
-        f"{names_of(partitions)}: now on {_brokers_named(after)} instead of {_brokers_named(before)}",
+        f"{_names(partitions)}: now on {_brokers_named(after)} instead of {_brokers_named(before)}",
         "Somebody has moved it. The old replicas were removed only when the new ones had every record.",
         "partitions",
     )
@@ -257,7 +257,7 @@ def _left_isr(brokers: object, partitions: list[PartitionView]) -> Event:
     who = _brokers_named(brokers)
     return Event(
         "bad",
-        f"{names_of(partitions)}: {who} left the ISR",
+        f"{_names(partitions)}: {who} left the ISR",
         f"The leader acknowledges a record when all in-sync replicas (ISR) have it, and now no longer waits for {who}. "
         "So producers can go on, as long as enough replicas are left (min.insync.replicas).",
         "isr",
@@ -269,7 +269,7 @@ def _joined_isr(brokers: object, partitions: list[PartitionView]) -> Event:
     who = _brokers_named(brokers)
     return Event(
         "good",
-        f"{names_of(partitions)}: {who} joined the ISR",
+        f"{_names(partitions)}: {who} joined the ISR",
         f"Nothing is missing there any more. From now on, the leader waits for {who} before it acknowledges a record.",
         "isr",
         8,
@@ -281,9 +281,5 @@ def _brokers_named(brokers: object) -> str:
     return f"broker{'s' * (len(brokers) > 1)} {' and '.join(map(str, brokers))}"
 
 
-def names_of(partitions: list[PartitionView]) -> str:
-    """The first few by name, and how many more there are."""
-    names = [partition.name for partition in partitions]
-    if len(names) <= _NAMES_MAX:
-        return ", ".join(names)
-    return f"{', '.join(names[: _NAMES_MAX - 1])} and {len(names) - _NAMES_MAX + 1} more partitions"
+def _names(partitions: list[PartitionView]) -> str:
+    return partition_list([partition.name for partition in partitions])

@@ -12,10 +12,13 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from ....client import AsyncAdmin
+from ....client.consume.positions import LATEST
+from ....client.operations.status.cluster_status import UNREACHABLE
+from ....client.operations.status.health import is_under_replicated
+from ....client.operations.status.outages import REACHABLE, outages
 from ....client.structs import ClusterInfo, PartitionInfo
 from ....proto.errors import KafkaError
 from .events import Event, events_between
-from .trouble import trouble
 from .view import BrokerView, ClusterView, PartitionView
 
 logger = logging.getLogger(__name__)
@@ -31,7 +34,6 @@ PARTITIONS_MAX: Final = 300
 """More would make the page slow and hard to read."""
 MOMENTS_MAX: Final = 300
 _OFFSETS_MS_MAX: Final = 1_000
-_LATEST: Final = -1
 
 Name = tuple[str, int]
 """Topic and partition."""
@@ -80,7 +82,8 @@ class Watcher:
         self._visited_s = 0.0
         self._seen = asyncio.Condition()
         self._whole: ClusterView | None = None
-        self._partitions: tuple[PartitionView, ...] = ()
+        self._described: tuple[PartitionInfo, ...] = ()  # without those of internal topics
+        self._partitions: tuple[PartitionView, ...] = ()  # the same ones
         self._end_offset = -1  # of the metadata that `_partitions` come from
         self._source: int | None = None  # the broker that answered last
         self.view: ClusterView | None = None
@@ -97,7 +100,7 @@ class Watcher:
             except (KafkaError, OSError, TimeoutError) as error:
                 self.problem = f"The cluster does not answer: {error or 'it took too long'}"
             else:
-                self.problem = trouble(seen.whole)
+                self.problem = " ".join(seen.outages)
                 self._take(seen)
             async with self._seen:
                 self._seen.notify_all()
@@ -116,7 +119,7 @@ class Watcher:
                 self._take_processes()
 
     def _take_processes(self) -> None:
-        """Tells of a node that has failed at once, and not only together with all that follows from it."""
+        """Reports a failed node at once, without waiting for the consequences in the metadata."""
         if self._whole is not None and self.view is not None:
             processes = self._nodes.processes()
             self._take(_Seen(_with_processes(self._whole, processes), _with_processes(self.view, processes)))
@@ -168,7 +171,8 @@ class Watcher:
             combined=self._nodes.combined(),
         )
         partitions = tuple(_with_offsets(each, high_watermarks, replicas) for each in shown)
-        return _Seen(whole, replace(whole, partitions=partitions, left_out=left_out))
+        found = outages(cluster, self._described, whole.controllers, whole.combined)
+        return _Seen(whole, replace(whole, partitions=partitions, left_out=left_out), found)
 
     async def _metadata(self, processes: Mapping[str, str]) -> ClusterInfo:
         """Updates `self._partitions` if the metadata has changed. One broker is asked for both, so that they match.
@@ -180,7 +184,8 @@ class Watcher:
         source, cluster = await self._best_source(admin, processes)
         if source is None or cluster.metadata_end_offset != self._end_offset:
             topics = await admin.describe_topics(broker_id=source)
-            self._partitions = tuple(_partition(each) for t in topics if not t.is_internal for each in t.partitions)
+            self._described = tuple(each for topic in topics if not topic.is_internal for each in topic.partitions)
+            self._partitions = tuple(map(_partition, self._described))
             self._end_offset = -1 if source is None else cluster.metadata_end_offset
         return cluster
 
@@ -203,7 +208,7 @@ class Watcher:
         return found or (None, await admin.describe_cluster())
 
     async def _high_watermarks(self, partitions: Sequence[PartitionView]) -> Mapping[Any, int]:
-        led = {(each.topic, each.partition): _LATEST for each in partitions if each.leader is not None}
+        led = {(each.topic, each.partition): LATEST for each in partitions if each.leader is not None}
         with contextlib.suppress(KafkaError):  # the user may not read
             offsets = await self._admin().list_offsets(led, within_ms=_OFFSETS_MS_MAX)
             return {name: each.offset for name, each in offsets.items() if each is not None}
@@ -215,6 +220,7 @@ class _Seen(NamedTuple):
 
     whole: ClusterView
     shown: ClusterView
+    outages: Sequence[str] = ()
 
 
 def most_urgent(partitions: tuple[PartitionView, ...], count: int) -> tuple[PartitionView, ...]:
@@ -226,7 +232,7 @@ def most_urgent(partitions: tuple[PartitionView, ...], count: int) -> tuple[Part
 
 
 def _is_well(partition: PartitionView) -> bool:
-    return partition.leader is not None and len(partition.isr) == len(partition.replicas)
+    return partition.leader is not None and not is_under_replicated(partition)
 
 
 def _partition(info: PartitionInfo) -> PartitionView:
@@ -274,5 +280,5 @@ def _controllers(cluster: ClusterInfo, processes: Mapping[str, str]) -> dict[int
         if name.startswith("controller-")
     }
     for node in () if cluster.quorum is None else cluster.quorum.nodes:
-        found.setdefault(node.controller_id, "reachable" if node.reachable else "unreachable")
+        found.setdefault(node.controller_id, REACHABLE if node.reachable else UNREACHABLE)
     return found

@@ -16,18 +16,17 @@ import typer
 from harness.fake_broker import FakeCluster
 from klamm import __version__
 from klamm.client.network.loop_thread import loop_thread
+from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import WAY_OUT
-from klamm.deploy.cli import groups as cli_groups
-from klamm.deploy.cli import topics as cli_topics
 from klamm.deploy.cli.app import main
 from klamm.deploy.cli.console import listen
 from klamm.deploy.machine.cluster_processes import ClusterProcesses
-from klamm.deploy.machine.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
 from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
+from klamm.deploy.terminal import output as terminal
 from klamm.deploy.terminal.output import client_errors
 from klamm.proto.broker_pb2 import ProducerHeartbeat
 
@@ -36,7 +35,7 @@ from klamm.proto.broker_pb2 import ProducerHeartbeat
 class Done:
     code: int
     output: str
-    complaint: str
+    errors: str
 
 
 Klamm = Callable[..., Done]
@@ -53,10 +52,10 @@ def klamm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
         monkeypatch.setattr(sys, "argv", ["klamm", *arguments])
         with pytest.raises(SystemExit) as end:
             main()
-        code, (output, complaint) = end.value.code, capsys.readouterr()
+        code, (output, errors) = end.value.code, capsys.readouterr()
         if isinstance(code, str):  # Python writes the text to standard error and exits with 1
-            return Done(1, output, f"{complaint}{code}\n")
-        return Done(code or 0, output, complaint)
+            return Done(1, output, f"{errors}{code}\n")
+        return Done(code or 0, output, errors)
 
     return run
 
@@ -86,26 +85,26 @@ def _small_cluster() -> list[str]:
 # --- up ----------------------------------------------------------------------------------------------------------
 
 
-def test_up_makes_no_folder_in_the_data_folder_of_a_kafka(klamm: Klamm) -> None:
+def test_up_refuses_the_data_folder_of_a_kafka_broker(klamm: Klamm) -> None:
     Path("meta.properties").write_text("version=1\n", encoding="utf-8")
     done = klamm("up")
-    assert done.code == 1 and "is the data folder of a broker of Apache Kafka or Klamm" in done.complaint
+    assert done.code == 1 and "is the data folder of a broker of Apache Kafka or Klamm" in done.errors
     assert os.listdir() == ["meta.properties"]
 
 
-def test_a_first_start_that_found_its_port_taken_binds_nobody(
+def test_a_first_start_on_a_taken_port_leaves_no_cluster_behind(
     klamm: Klamm, taken_port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(StandingCluster, "start", lambda _, on_progress: None)
     options = _small_cluster()
     refused = klamm("up", *options, "--kafka-port", str(taken_port))
     assert refused.code == 1
-    assert f"port {taken_port} on 127.0.0.1 is in use by" in refused.complaint
-    assert f"pid {os.getpid()}" in refused.complaint
-    assert refused.complaint.endswith("choose other ports with --kafka-port\n")
+    assert f"port {taken_port} on 127.0.0.1 is in use by" in refused.errors
+    assert f"pid {os.getpid()}" in refused.errors
+    assert refused.errors.endswith("choose other ports with --kafka-port\n")
     assert list(Path().iterdir()) == []
     again = klamm("up", *options)
-    assert again.code == 0, again.complaint
+    assert again.code == 0, again.errors
     assert f"127.0.0.1:{options[5]}" in again.output
 
 
@@ -115,17 +114,17 @@ def test_every_option_whose_ports_are_taken_is_named(klamm: Klamm, taken_port: i
         listener.listen()
         second = listener.getsockname()[1]
         refused = klamm("up", *_small_cluster(), "--kafka-port", str(taken_port), "--controller-port", str(second))
-    assert refused.complaint.endswith("choose other ports with --kafka-port and --controller-port\n")
+    assert refused.errors.endswith("choose other ports with --kafka-port and --controller-port\n")
 
 
-def test_a_cluster_that_is_there_keeps_its_ports(klamm: Klamm, taken_port: int) -> None:
+def test_an_existing_cluster_keeps_its_ports(klamm: Klamm, taken_port: int) -> None:
     _, broker, controller = _free_ports()
     plan = ClusterPlan(1, 1, first_broker_port=broker, first_controller_port=controller, first_kafka_port=taken_port)
     StandingCluster.create(Path(".klamm"), plan)
     refused = klamm("up")
     assert refused.code == 1
-    assert f"port {taken_port}" in refused.complaint
-    assert "stop that program first, because the cluster in .klamm cannot change its ports" in refused.complaint
+    assert f"port {taken_port}" in refused.errors
+    assert "stop that program first, because the cluster in .klamm cannot change its ports" in refused.errors
 
 
 @pytest.mark.parametrize(
@@ -143,7 +142,7 @@ def test_up_says_how_to_bring_back_a_quorum(
     monkeypatch.setattr(StandingCluster, "status", lambda _: _status())
     done = klamm("up")
     assert done.code == 1
-    assert ("`klamm down` and then `klamm up`" in done.complaint) is is_stuck
+    assert ("`klamm down` and then `klamm up`" in done.errors) is is_stuck
     assert (f"klamm {'broker' if combined else 'controller'} start 2\n" in done.output) is not is_stuck
 
 
@@ -160,8 +159,8 @@ def test_up_says_how_to_bring_back_a_quorum(
 def test_ports_of_the_cluster_itself_that_overlap(klamm: Klamm, options: list[str], to_change: str) -> None:
     refused = klamm("up", *options)
     assert refused.code == 2
-    assert f"Invalid value for {to_change}" in refused.complaint
-    assert "overlap" in refused.complaint
+    assert f"Invalid value for {to_change}" in refused.errors
+    assert "overlap" in refused.errors
     assert list(Path().iterdir()) == []
 
 
@@ -178,13 +177,13 @@ def test_a_file_in_place_of_the_folder(klamm: Klamm, command: str) -> None:
 
 
 @pytest.mark.parametrize("command", ["up", "status"])
-def test_what_the_system_refuses_is_one_line(klamm: Klamm, command: str) -> None:
+def test_an_os_error_is_one_line(klamm: Klamm, command: str) -> None:
     name = "x" * 300
     done = klamm(*command.split(), *(_small_cluster() if command == "up" else []), "--folder", name)
     assert (done.code, done.output) == (1, "")
-    assert done.complaint.startswith(f"klamm: {name}")
-    assert done.complaint.endswith(": File name too long\n")
-    assert done.complaint.count("\n") == 1
+    assert done.errors.startswith(f"klamm: {name}")
+    assert done.errors.endswith(": File name too long\n")
+    assert done.errors.count("\n") == 1
 
 
 @pytest.mark.parametrize("command", ["up", "down", "clean --yes"])
@@ -196,7 +195,7 @@ def test_nodes_whose_folder_was_removed_are_found(klamm: Klamm, command: str) ->
         done = klamm(*command.split())
         assert not Path(".klamm").exists()
         assert (done.code, done.output) == (1, "")
-        assert f"stop them with `kill {node.pid}`" in done.complaint
+        assert f"stop them with `kill {node.pid}`" in done.errors
         node.communicate()
     assert klamm("down").code == 0
 
@@ -204,16 +203,16 @@ def test_nodes_whose_folder_was_removed_are_found(klamm: Klamm, command: str) ->
 # --- clean -------------------------------------------------------------------------------------------------------
 
 
-def test_clean_says_what_stays(klamm: Klamm) -> None:
+def test_clean_names_the_files_that_it_keeps(klamm: Klamm) -> None:
     Path("notes.txt").write_text("mine", encoding="utf-8")
     StandingCluster.create(Path(), ClusterPlan(1, 1))
     done = klamm("clean", "--yes", "--folder", ".")
-    assert (done.code, done.complaint) == (0, "")
+    assert (done.code, done.errors) == (0, "")
     assert "notes.txt" in done.output
     assert [path.name for path in Path().iterdir()] == ["notes.txt"]
 
 
-def test_clean_removes_a_folder_that_is_all_its_own(klamm: Klamm) -> None:
+def test_clean_removes_a_folder_without_other_files(klamm: Klamm) -> None:
     StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
     assert klamm("clean", "--yes") == Done(0, "Deleted the cluster in .klamm.\n", "")
     assert list(Path().iterdir()) == []
@@ -224,7 +223,7 @@ def test_clean_does_not_ask_about_a_cluster_that_is_running(klamm: Klamm, monkey
     monkeypatch.setattr(StandingCluster, "states", lambda _: {"broker-1": ProcessState.RUNNING})
     done = klamm("clean")
     assert (done.code, done.output) == (1, "")  # standard input would have ended the question
-    assert "still running: broker-1" in done.complaint
+    assert "still running: broker-1" in done.errors
 
 
 # --- the client's commands ---------------------------------------------------------------------------------------
@@ -234,8 +233,12 @@ def test_clean_does_not_ask_about_a_cluster_that_is_running(klamm: Klamm, monkey
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
     """The bootstrap servers of each command that was run."""
     servers: list[str | None] = []
-    for module in (cli_topics, cli_groups):
-        monkeypatch.setattr(module, "list_all", lambda bootstrap_servers, *_: servers.append(bootstrap_servers))
+
+    def connect(bootstrap_servers: str | None) -> None:
+        servers.append(bootstrap_servers)
+        raise typer.Exit
+
+    monkeypatch.setattr(terminal, "_connect", connect)
     return servers
 
 
@@ -245,7 +248,7 @@ def test_client_commands_find_the_cluster_of_this_folder(
     klamm("topics", "list")
     cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(2, 1, first_broker_port=19192))
     done = klamm("topics", "list")  # another cluster may have the ports by now
-    assert (done.code, done.output) == (1, "") and "is not running; start it with `klamm up`" in done.complaint
+    assert (done.code, done.output) == (1, "") and "is not running; start it with `klamm up`" in done.errors
     states = {spec.name: ProcessState.DOWN for spec in cluster.layout.nodes} | {"broker-2": ProcessState.RUNNING}
     monkeypatch.setattr(StandingCluster, "states", lambda _: states)
     klamm("topics", "list")
@@ -264,7 +267,7 @@ def test_client_commands_do_not_guess_where_the_cluster_of_this_folder_is(
     state_path(Path(".klamm")).write_text("{}", encoding="utf-8")
     done = klamm("topics", "list")
     assert done.code == 1
-    assert "cannot read" in done.complaint
+    assert "cannot read" in done.errors
     klamm("topics", "list", "--bootstrap-servers", "there:1")
     assert asked == ["there:1"]
 
@@ -290,7 +293,7 @@ def _status(process: str = "running", offline: tuple[int, ...] = ()) -> ClusterS
 
 
 @pytest.mark.parametrize(
-    ("status", "code", "complaint"),
+    ("status", "code", "errors"),
     [
         (_status(), 0, ""),
         (_status(process="paused"), 1, "klamm: the cluster is not healthy: broker-1 is paused\n"),
@@ -315,12 +318,12 @@ def test_status_tells_scripts_whether_the_cluster_is_healthy(
     options: list[str],
     status: ClusterStatus,
     code: int,
-    complaint: str,
+    errors: str,
 ) -> None:
     StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
     monkeypatch.setattr(StandingCluster, "status", lambda _: status)
     done = klamm("status", *options)
-    assert (done.code, done.complaint) == (code, complaint)
+    assert (done.code, done.errors) == (code, errors)
     if options:
         assert json.loads(done.output)["healthy"] is (code == 0)
     else:
@@ -338,7 +341,7 @@ def test_status_of_any_cluster(klamm: Klamm) -> None:
     try:
         servers = ("--bootstrap-server", cluster.bootstrap_servers.split(",")[0])
         well = klamm("status", *servers)
-        assert (well.code, well.complaint) == (0, "")
+        assert (well.code, well.errors) == (0, "")
         assert all(f"broker-{broker.broker_id}" in well.output for broker in cluster.brokers)
         cluster.move_leader("orders", 1, None)
         loop_thread().run(cluster.brokers[2].stop())
@@ -347,7 +350,7 @@ def test_status_of_any_cluster(klamm: Klamm) -> None:
         problems = ["broker-2 is unreachable", "1 of 1 topics have partitions without a leader"]
         assert (json.loads(ill.output)["healthy"], json.loads(ill.output)["problems"]) == (False, problems)
         waited = klamm("status", "--wait", "--timeout", "2", *servers)
-        assert (waited.code, waited.complaint.splitlines()[0]) == (1, f"Waiting: {', '.join(problems)}")
+        assert (waited.code, waited.errors.splitlines()[0]) == (1, f"Waiting: {', '.join(problems)}")
         loop_thread().run(cluster.brokers[2].start())
         cluster.move_leader("orders", 1, 1)
         assert klamm("status", "--wait", *servers).code == 0
@@ -355,13 +358,13 @@ def test_status_of_any_cluster(klamm: Klamm) -> None:
         loop_thread().run(cluster.stop())
     gone = klamm("status", *servers)
     assert gone.code == 1
-    assert gone.complaint.startswith(f"klamm: no broker responds at {servers[1]}")
+    assert gone.errors.startswith(f"klamm: no broker responds at {servers[1]}")
 
 
 def test_status_without_a_cluster_says_how_to_reach_another(klamm: Klamm) -> None:
     done = klamm("status")
     assert done.code == 1
-    assert "klamm up" in done.complaint and "--bootstrap-servers" in done.complaint
+    assert "klamm up" in done.errors and "--bootstrap-servers" in done.errors
 
 
 # --- words and names ---------------------------------------------------------------------------------------------
@@ -370,10 +373,10 @@ def test_status_without_a_cluster_says_how_to_reach_another(klamm: Klamm) -> Non
 def test_a_password_that_is_not_utf_8_is_refused_without_showing_it(klamm: Klamm, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("hidden", encoding="utf-16")
     done = klamm("users", "set", "ann", "--password-file", "password", "--bootstrap-servers", "127.0.0.1:1")
-    assert done.code == 2 and "is not UTF-8" in done.complaint and "0xff" not in done.complaint
+    assert done.code == 2 and "is not UTF-8" in done.errors and "0xff" not in done.errors
 
 
-def test_a_number_that_no_request_can_hold_is_a_mistake_in_the_usage(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_number_too_large_for_a_request_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises((typer.Exit, SystemExit)), client_errors():
         ProducerHeartbeat(producer_id=10**30)
     assert "is too large" in capsys.readouterr().err
@@ -405,10 +408,10 @@ def test_a_node_has_a_number_and_a_name(klamm: Klamm, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("name", ["controller-2", "x", "-1", ""])
-def test_no_name_of_a_broker(klamm: Klamm, name: str) -> None:
+def test_invalid_broker_names_are_refused(klamm: Klamm, name: str) -> None:
     refused = klamm("broker", "kill", "--", name)
     assert refused.code == 2
-    assert "must be a broker, such as 2 or broker-2" in refused.complaint
+    assert "must be a broker, such as 2 or broker-2" in refused.errors
 
 
 def test_a_console_whose_port_is_in_use() -> None:
@@ -433,12 +436,12 @@ def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -
 # --- a damaged controller ----------------------------------------------------------------------------------------
 
 
-def test_the_way_out_for_a_damaged_controller(klamm: Klamm) -> None:
+def test_the_recommended_command_readmits_a_damaged_controller(klamm: Klamm) -> None:
     """Runs the command that the controller's own error message recommends."""
     cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
     data = cluster.layout.controllers[0].data_folder
     assert format_command(["new", "--data-folder", str(data), "--quorum-id", cluster.layout.quorum_id]) == 0
     assert "`klamm controller readmit N --set-aside` and then `klamm controller start N`" in WAY_OUT
     done = klamm("controller", "readmit", "1", "--set-aside")
-    assert done.code == 0, done.complaint
+    assert done.code == 0, done.errors
     assert len(list(data.glob("set-aside-*"))) == 1

@@ -8,11 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import typer
 from harness.fake_broker import FakeCluster
 from klamm.client.network.loop_thread import loop_thread
-from klamm.deploy.cli.client_commands import register
-from klamm.deploy.cli.commands import Commands
+from klamm.deploy.cli.app import app
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
@@ -29,10 +27,6 @@ def cluster() -> Iterator[FakeCluster]:
     cluster = loop_thread().run(start())
     yield cluster
     loop_thread().run(cluster.stop())
-
-
-app = typer.Typer(name="klamm", cls=Commands, rich_markup_mode=None, pretty_exceptions_enable=False)
-register(app)
 
 
 def klamm(*arguments: str, cluster: FakeCluster | None = None, stdin: bytes | None = None) -> Any:
@@ -82,7 +76,7 @@ def test_produce_and_consume(cluster: FakeCluster) -> None:
     assert set(records[0]) >= {"topic", "partition", "offset", "timestamp", "key", "value", "headers"}
 
 
-def test_a_topic_that_produce_creates_is_told(cluster: FakeCluster) -> None:
+def test_produce_reports_a_new_topic(cluster: FakeCluster) -> None:
     cluster.auto_create = True
     first, second = (klamm("produce", "ordres", cluster=cluster, stdin=b"x\n") for _ in range(2))
     assert (first.stderr, second.stderr) == ("Wrote 1 record to ordres (new topic).\n", "Wrote 1 record to ordres.\n")
@@ -148,7 +142,7 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
         (["consume", "orders", "-t", "yesterday"], 2, "yesterday"),
     ],
 )
-def test_a_mistake_is_told_in_one_line(
+def test_a_mistake_is_reported_in_one_line(
     cluster: FakeCluster, arguments: list[str], exit_code: int, message: str
 ) -> None:
     result = klamm(*arguments, cluster=cluster, stdin=b"x\n")

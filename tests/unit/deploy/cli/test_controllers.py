@@ -3,44 +3,40 @@
 from __future__ import annotations
 
 import json
-from contextlib import nullcontext
-from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 from uuid import UUID
 
 import pytest
+from harness.fake_admin import connect_commands_to
 from klamm.client.structs import QuorumInfo, QuorumNodeInfo
-from klamm.deploy.cli import controllers
+from unit.deploy.cli.test_client_commands import klamm
 
 DISK = UUID(int=7)
 
 
 @pytest.fixture
 def admin(monkeypatch: pytest.MonkeyPatch) -> Mock:
-    admin = Mock()
+    admin = MagicMock()
     first = QuorumNodeInfo(1, "a", 9292, True, 8, 0, True)
     gone = QuorumNodeInfo(2, "b", 9292, False, 5, 3, False)
     new = QuorumNodeInfo(4, "c", 9292, True, 8, 0, False, DISK)
     admin.describe_cluster.return_value.quorum = QuorumInfo(1, 1, 3, 8, 9, "id", True, True, (first, gone), (new,))
-    monkeypatch.setattr(controllers, "connected_admin", lambda _: nullcontext(admin))
+    connect_commands_to(admin, monkeypatch)
     return admin
 
 
-def test_those_that_vote_and_those_that_follow(admin: Mock, capsys: Any) -> None:
-    controllers.list_all(None, True)
-    listed = json.loads(capsys.readouterr().out)
+def test_list_shows_voters_and_observers(admin: Mock) -> None:
+    listed = json.loads(klamm("controller", "list", "--json").stdout)
     assert [(each["controller"], each["role"], each["directory_id"]) for each in listed] == [
         (1, "active", None),
         (2, "voter", None),
         (4, "observer", str(DISK)),
     ]
-    controllers.list_all(None, False)
-    assert "voter, not reachable" in capsys.readouterr().out
+    assert "voter, not reachable" in klamm("controller", "list").stdout
 
 
-def test_a_vote_is_given_and_taken(admin: Mock, capsys: Any) -> None:
-    controllers.add(None, 4)
-    controllers.remove(None, 2)
+def test_add_and_remove_change_the_voters(admin: Mock) -> None:
+    assert "controller-4 votes now" in klamm("controller", "add", "4").stdout
+    assert klamm("controller", "remove", "2").exit_code == 0
     admin.add_controller.assert_called_once_with(4)
     admin.remove_controller.assert_called_once_with(2)
-    assert "controller-4 votes now" in capsys.readouterr().out

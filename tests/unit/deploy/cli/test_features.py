@@ -1,22 +1,21 @@
-"""`klamm features downgrade` asks for a safe downgrade unless told otherwise."""
+"""`klamm features downgrade` asks for a safe downgrade by default."""
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock
 
 import pytest
+from harness.fake_admin import connect_commands_to
 from klamm.client.structs import UpgradeType
-from klamm.deploy.cli import features
+from unit.deploy.cli.test_client_commands import klamm
 
 
 @pytest.mark.parametrize(
     ("unsafe", "kind"), [(False, UpgradeType.SAFE_DOWNGRADE), (True, UpgradeType.UNSAFE_DOWNGRADE)]
 )
-def test_downgrade(unsafe: bool, kind: UpgradeType, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
-    admin = Mock()
-    monkeypatch.setattr(features, "connected_admin", lambda _: nullcontext(admin))
-    features.downgrade(None, 24, unsafe, True)
+def test_downgrade(unsafe: bool, kind: UpgradeType, monkeypatch: pytest.MonkeyPatch) -> None:
+    admin = MagicMock()
+    connect_commands_to(admin, monkeypatch)
+    done = klamm("features", "downgrade", "--metadata-version", "24", "--dry-run", *["--unsafe"] * unsafe)
     admin.update_features.assert_called_once_with(24, validate_only=True, upgrade_type=kind)
-    assert capsys.readouterr().out == "metadata.version can be lowered to 24.\n"
+    assert done.stdout == "metadata.version can be lowered to 24.\n"

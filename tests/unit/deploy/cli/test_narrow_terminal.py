@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from typing import Any
 from uuid import UUID
 
 import pytest
+from harness.fake_admin import FakeAdmin, connect_commands_to
 from klamm.client.structs import (
     BrokerInfo,
     ClusterInfo,
@@ -21,9 +20,9 @@ from klamm.client.structs import (
     Reassignment,
     TopicInfo,
 )
-from klamm.deploy.cli import groups, partitions, topics
 from klamm.deploy.terminal import output
 from klamm.proto.identifiers import TopicPartition
+from unit.deploy.cli.test_client_commands import klamm
 
 WIDTH = 80
 TOPIC = "payments.settlement.europe.invoices-by-customer-and-month.v2"
@@ -36,7 +35,7 @@ INFO = PartitionInfo(TOPIC, 0, 1001, 7, (1001, 1002, 1003, 1004), (1001,), (1002
 MEMBERS = (MemberDescription(MEMBER, INSTANCE, INSTANCE, HOST, (TOPIC,), (PARTITION, TopicPartition(TOPIC, 1))),)
 
 
-class LongNames:
+class LongNames(FakeAdmin):
     """An admin client of a cluster in which everything has a long name."""
 
     def describe_topics(self, _: object = None) -> list[TopicInfo]:
@@ -78,70 +77,55 @@ class LongNames:
 
 @pytest.fixture(autouse=True)
 def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
-    @contextmanager
-    def connected(_: object) -> Iterator[LongNames]:
-        yield LongNames()
-
     monkeypatch.setattr(output, "terminal_width", lambda: WIDTH)
-    for module in (groups, partitions, topics):
-        monkeypatch.setattr(module, "connected_admin", connected)
+    connect_commands_to(LongNames(), monkeypatch)
 
 
-EARLIEST = groups.Reset(offset=12345700)
-TABLES: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {
-    "topics list": (lambda: topics.list_all(None, False), (TOPIC,)),
-    "topics describe": (lambda: topics.describe(None, None, True, True, False), (TOPIC, "1001,1002,1003,1004", "1003")),
-    "topics offsets": (lambda: topics.offsets(None, None, False), (TOPIC, "12345999")),
-    "brokers": (lambda: topics.brokers(None, False), (f" {HOST}:9192", f"kafka.{HOST}:9092", "europe-west1-b")),
-    "groups list": (lambda: groups.list_all(None, [], False), (GROUP,)),
-    "groups describe": (
-        lambda: groups.describe(None, None, "offsets", False),
-        (GROUP, TOPIC, "12345678", "12345999", "321", MEMBER, INSTANCE, HOST),
+TABLES = {
+    "topics list": (TOPIC,),
+    "topics describe --under-replicated-partitions --unavailable-partitions": (TOPIC, "1001,1002,1003,1004", "1003"),
+    "topics offsets": (TOPIC, "12345999"),
+    "brokers": (f" {HOST}:9192", f"kafka.{HOST}:9092", "europe-west1-b"),
+    "groups list": (GROUP,),
+    "groups describe": (GROUP, TOPIC, "12345678", "12345999", "321", MEMBER, INSTANCE, HOST),
+    "groups describe --members": (MEMBER, INSTANCE, HOST, f"{TOPIC}:0,1"),
+    "groups describe --state": (GROUP, f"{HOST}:9192"),
+    f"groups reset-offsets {GROUP} --all-topics --to-offset 12345700": (GROUP, TOPIC, "12345700"),
+    "partitions reassign --all-topics --replicas 1004,1003,1002,1001": (
+        TOPIC,
+        "1001,1002,1003,1004",
+        "1004,1003,1002,1001",
     ),
-    "groups describe --members": (
-        lambda: groups.describe(None, None, "members", False),
-        (MEMBER, INSTANCE, HOST, f"{TOPIC}:0,1"),
-    ),
-    "groups describe --state": (lambda: groups.describe(None, None, "state", False), (GROUP, f"{HOST}:9192")),
-    "groups reset-offsets": (
-        lambda: groups.reset_offsets(None, GROUP, None, EARLIEST, False, False),
-        (GROUP, TOPIC, "12345700"),
-    ),
-    "partitions reassign": (
-        lambda: partitions.reassign(None, None, None, [1004, 1003, 1002, 1001], None, False, False, False),
-        (TOPIC, "1001,1002,1003,1004", "1004,1003,1002,1001"),
-    ),
-    "partitions reassignments": (lambda: partitions.reassignments(None, False), (TOPIC, "1001,1002,1003,1004")),
-    "partitions elect-leaders": (lambda: partitions.elect_leaders(None, None, False, False), (TOPIC, "1001")),
+    "partitions reassignments": (TOPIC, "1001,1002,1003,1004"),
+    "partitions elect-leaders --all-topics": (TOPIC, "1001"),
 }
 
 
+def printed_by(command: str) -> str:
+    done = klamm(*command.split())
+    assert done.exit_code == 0, (done.output, done.exception)
+    return str(done.stdout)
+
+
 @pytest.mark.parametrize("command", TABLES)
-def test_nothing_is_cut(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    print_it, names = TABLES[command]
-    print_it()
-    shown = capsys.readouterr().out
-    for name in names:
+def test_nothing_is_cut(command: str) -> None:
+    shown = printed_by(command)
+    for name in TABLES[command]:
         assert name in shown, shown
     assert "…" not in shown
     table = shown[shown.index("---") :]
     assert max(map(len, table.splitlines())) <= WIDTH, shown
 
 
-def test_describe_selects_partitions_by_their_problem(capsys: pytest.CaptureFixture[str]) -> None:
-    topics.describe(None, None, True, False, False)
-    assert TOPIC in capsys.readouterr().out
-    topics.describe(None, None, False, True, False)
-    assert capsys.readouterr().out == "There are no such partitions.\n"
+def test_describe_selects_partitions_by_their_problem() -> None:
+    assert TOPIC in printed_by("topics describe --under-replicated-partitions")
+    assert printed_by("topics describe --unavailable-partitions") == "There are no such partitions.\n"
 
 
-def test_the_protocol_of_members_is_shown_while_a_group_has_both(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_protocol_of_members_is_shown_while_a_group_has_both(monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = (MEMBERS[0]._replace(member_id=protocol[:3], protocol=protocol) for protocol in ("classic", "consumer"))
     for members, shown in (((old,), False), ((new,), False), ((old, new), True)):
         described = GroupDescription(GROUP, "Stable", "consumer", "consumer", "uniform", f"{HOST}:9192", members)
         monkeypatch.setattr(LongNames, "describe_consumer_groups", lambda *_, found=described: {GROUP: found})
-        groups.describe(None, None, "members", False)
-        printed = capsys.readouterr().out
+        printed = printed_by("groups describe --members")
         assert all((word in printed) is shown for word in ("protocol", "classic"))

@@ -1,16 +1,24 @@
-"""The cluster's status as `klamm status` prints it, and as programs read it."""
+"""The status of a cluster: what counts as a problem, and how to wait until there is none."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import klamm
 import pytest
-from klamm.deploy.machine.cluster_status import ClusterStatus, NodeStatus, TopicStatus
-from klamm.deploy.terminal import output
-from klamm.deploy.terminal.tables import print_nodes, print_status
+from klamm.client.operations.status import cluster_status as module
+from klamm.client.operations.status.cluster_status import (
+    ClusterStatus,
+    NodeStatus,
+    TopicStatus,
+    cluster_status,
+    wait_until_healthy,
+)
+from klamm.proto.broker_pb2 import MetadataResponse
+from klamm.proto.controller_pb2 import DescribeQuorumResponse
+from klamm.proto.errors import NodeNotReadyError
 
 
 def _controller(**changes: object) -> NodeStatus:
@@ -119,7 +127,7 @@ def test_state_in_words() -> None:
     assert _broker(in_maintenance=True).state == "running, in maintenance"
 
 
-def test_a_disk_that_fills_up_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_a_full_disk_is_a_problem() -> None:
     nearly, full = _broker(disk="nearly full"), _broker(node="broker-2", disk="full")
     assert _status(_controller(), nearly).healthy
     assert _status(_controller(), full).problems == ["the disk of broker-2 is full, so that clients cannot write"]
@@ -128,66 +136,34 @@ def test_a_disk_that_fills_up_is_named(capsys: pytest.CaptureFixture[str]) -> No
         "running, disk full",
         "running",
     ]
-    print_status(_status(_controller(), nearly, full))
-    shown = capsys.readouterr().out
-    assert "disk nearly full" in shown and "disk full" in shown
 
 
-def test_tables_name_everything(capsys: pytest.CaptureFixture[str]) -> None:
-    status = _status(topics=(TopicStatus("orders", 20, tuple(range(12)), (3,)),))
-    print_nodes(status)
-    print_status(status)
-    shown = capsys.readouterr().out
-    for word in (
-        "controller-1",
-        "running, leader",
-        "127.0.0.1:9192",
-        "127.0.0.1:9092",
-        "term 3",
-        "orders",
-    ):
-        assert word in shown
-    assert "12 (0, 1, 2, 3, 4, 5, 6, 7, 8, 9, ...)" in shown
-    assert "1 (3)" in shown
+def test_the_status_is_built_from_the_responses() -> None:
+    metadata = MetadataResponse()
+    second = metadata.topics.add(name="b")
+    second.partitions.add(partition=0, leader_id=-1, replicas=[1], isr=[1])
+    second.partitions.add(partition=1, leader_id=1, replicas=[1, 2], isr=[1])
+    metadata.topics.add(name="a").partitions.add(partition=0, leader_id=1, replicas=[1], isr=[1])
+    names = {"cluster_id": "", "bootstrap_servers": "a:1", "kafka_bootstrap_servers": ""}
+    status = cluster_status((), DescribeQuorumResponse(active_controller_id=2, controller_epoch=7), metadata, **names)
+    assert (status.cluster_id, status.active_controller, status.controller_epoch) == (None, "controller-2", 7)
+    assert status.topics == (TopicStatus("a", 1, (), ()), TopicStatus("b", 2, (1,), (0,)))
+    for quorum in (None, DescribeQuorumResponse(active_controller_id=-1)):
+        problems = cluster_status((), quorum, None, **names).problems
+        assert problems == ["there is no active controller", "no broker responds"]
 
 
-HOST = "broker-1.kafka-headless.production.svc.cluster.example.com"
+def test_waiting_reports_each_change_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "_POLL_SECONDS", 0)
+    fenced = _status(_broker(fenced=True))
+    reported: list[list[str]] = []
+    read = Mock(side_effect=[NodeNotReadyError("no broker responds"), fenced, fenced, _status()])
+    assert wait_until_healthy(read, 3600, reported.append).healthy
+    assert reported == [["no broker responds"], ["broker-1 is fenced"]]
 
 
-@pytest.mark.parametrize("print_it", [print_nodes, print_status])
-def test_tables_fit_80_columns(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, print_it: Callable[[ClusterStatus], None]
-) -> None:
-    monkeypatch.setattr(output, "terminal_width", lambda: 80)
-    usual = _status(_controller(pid=1234567), _broker(pid=1234567, fenced=True))
-    print_it(usual)
-    shown = capsys.readouterr().out
-    assert max(map(len, shown.splitlines())) <= 80
-    assert any("broker-1" in line and "127.0.0.1:9192" in line and "fenced" in line for line in shown.splitlines())
-    long = {"address": f"{HOST}:9192", "kafka_address": f"kafka.{HOST}:9092"}
-    topic = "payments.settlement.europe.invoices-by-customer-and-month.v2"
-    topics = (TopicStatus(topic, 20, tuple(range(12)), ()),)
-    print_it(_status(_controller(address=f"controller.{HOST}:9292"), _broker(**long), topics=topics))
-    shown = capsys.readouterr().out
-    for name in (
-        f" {HOST}:9192",
-        f"kafka.{HOST}:9092",
-        f"controller.{HOST}:9292",
-        *([topic] * (print_it is print_status)),
-    ):
-        assert name in shown
-    assert max(map(len, shown.splitlines())) <= 80
-    assert "…" not in shown
-
-
-def test_many_healthy_topics_are_only_counted(capsys: pytest.CaptureFixture[str]) -> None:
-    healthy = [TopicStatus(f"healthy-{number}", 3, (), ()) for number in range(30)]
-    print_status(_status(topics=(*healthy, TopicStatus("ill", 3, (1,), ()))))
-    shown = capsys.readouterr().out
-    assert "ill " in shown and "healthy-1" not in shown
-    assert "30 topics have a leader" in shown
-
-
-def test_no_broker_answers(capsys: pytest.CaptureFixture[str]) -> None:
-    print_status(_status(topics=None, controller_epoch=None))
-    assert "no broker responds" in capsys.readouterr().out
+def test_waiting_ends_with_the_last_status_or_error() -> None:
+    fenced = _status(_broker(fenced=True))
+    assert wait_until_healthy(lambda: fenced, 0, Mock()) is fenced
+    with pytest.raises(NodeNotReadyError):
+        wait_until_healthy(Mock(side_effect=NodeNotReadyError("no broker responds")), 0, Mock())

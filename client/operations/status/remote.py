@@ -1,7 +1,7 @@
 """Asks the nodes of a cluster on any machines about its state, starting with its bootstrap servers.
 
-Every broker and every controller is asked itself. So a broker is noticed that the others see, but clients cannot reach
-at the address that it advertises. Controllers are often closed to clients; then the active one speaks for the others.
+Every broker and controller is asked directly. This reveals a broker that the others see, but that clients cannot reach
+at its advertised address. Controllers are often closed to clients; then the active one reports on the others.
 """
 
 from __future__ import annotations
@@ -10,26 +10,31 @@ import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from ...client.config import admin_config
-from ...client.network.cluster_client import ClusterClient
-from ...client.network.loop_thread import loop_thread
-from ...client.network.quorum import describe_quorum_async
-from ...client.network.transport import call
-from ...client.structs import DISK_STATES, BrokerAddress, QuorumInfo
-from ...proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse, MetadataRequest
-from ...proto.errors import KafkaError
-from .cluster_status import ClusterStatus, NodeStatus, topic_states
-from .layout import BROKER, CONTROLLER
-from .node_process import ProcessState
+from ....proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse, MetadataRequest
+from ....proto.errors import KafkaError
+from ...config import admin_config
+from ...network.cluster_client import ClusterClient
+from ...network.loop_thread import loop_thread
+from ...network.quorum import describe_quorum_async
+from ...network.transport import call
+from ...structs import BrokerAddress, QuorumInfo
+from .cluster_status import (
+    BROKER,
+    CONTROLLER,
+    RUNNING,
+    SHUTTING_DOWN,
+    UNREACHABLE,
+    ClusterStatus,
+    NodeStatus,
+    cluster_status,
+)
 
 if TYPE_CHECKING:
-    from ...proto.broker_pb2 import BrokerDescription
-    from ...proto.controller_pb2 import QuorumNode
+    from ....proto.broker_pb2 import BrokerDescription
+    from ....proto.controller_pb2 import QuorumNode
 
 RESPONSE_MS: Final = 3000
 CONTROLLER_RESPONSE_MS: Final = 1000
-UNREACHABLE: Final = "unreachable"
-SHUTTING_DOWN: Final = "shutting down"
 GRPC_LISTENER: Final = "GRPC"
 KAFKA_LISTENER: Final = "KAFKA"
 
@@ -79,17 +84,13 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
     if metadata is None:
         metadata = await client.call_any("GetMetadata", request, 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS)
     quorum = newest.quorum if newest.HasField("quorum") else None
-    active = quorum.active_controller_id if quorum is not None and quorum.active_controller_id >= 0 else None
-    return ClusterStatus(
-        cluster_id=newest.cluster_id or None,
+    controllers = await asyncio.gather(*map(_controller, () if quorum is None else quorum.nodes))
+    return cluster_status(
+        (*controllers, *(_broker(broker, is_responding=broker.broker_id in responding) for broker in brokers)),
+        quorum,
+        metadata,
+        cluster_id=newest.cluster_id,
         bootstrap_servers=bootstrap_servers,
-        controller_epoch=None if quorum is None else quorum.controller_epoch,
-        active_controller=None if active is None else f"{CONTROLLER}-{active}",
-        nodes=(
-            *(await asyncio.gather(*map(_controller, () if quorum is None else quorum.nodes))),
-            *(_broker(broker, is_responding=broker.broker_id in responding) for broker in brokers),
-        ),
-        topics=topic_states(metadata),
         kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, brokers))),
     )
 
@@ -106,15 +107,13 @@ async def _controller(node: QuorumNode) -> NodeStatus:
         address=address,
         data_folder=None,
         log=None,
-        process=ProcessState.RUNNING.value if is_running else UNREACHABLE,
-        lag=node.lag if node.lag >= 0 else None,
-        is_leader=node.is_leader,
+        process=RUNNING if is_running else UNREACHABLE,
         voter=node.reachable if response is None else response.voter,
-    )
+    ).with_raft_state(node)
 
 
 def _broker(broker: BrokerDescription, *, is_responding: bool) -> NodeStatus:
-    process = SHUTTING_DOWN if broker.in_controlled_shutdown else ProcessState.RUNNING.value
+    process = SHUTTING_DOWN if broker.in_controlled_shutdown else RUNNING
     return NodeStatus(
         node=f"{BROKER}-{broker.broker_id}",
         role=BROKER,
@@ -124,12 +123,8 @@ def _broker(broker: BrokerDescription, *, is_responding: bool) -> NodeStatus:
         data_folder=None,
         log=None,
         process=process if is_responding else UNREACHABLE,
-        fenced=broker.fenced,
-        broker_epoch=broker.broker_epoch,
-        disk=DISK_STATES.get(broker.disk.state),
         kafka_address=_kafka_address(broker),
-        in_maintenance=broker.in_maintenance,
-    )
+    ).with_registration(broker)
 
 
 def _kafka_address(broker: BrokerDescription) -> str | None:

@@ -1,0 +1,103 @@
+"""Resets the committed offsets of a consumer group, by the rules of `kafka-consumer-groups --reset-offsets`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from ...proto.errors import GroupIdNotFoundError, KafkaError, NonEmptyGroupError, UnknownTopicOrPartitionError
+from ...proto.identifiers import TopicPartition
+from ..consume.positions import EARLIEST, LATEST
+from ..structs import OffsetAndMetadata
+from .offsets import OffsetsByTime, offsets_by_time
+from .partitions import Scope, name_of, select_partitions
+
+if TYPE_CHECKING:
+    from ..admin import Admin
+
+DEAD: Final = "Dead"
+"""The state of a group that does not exist, as in Kafka."""
+_WITHOUT_MEMBERS: Final = ("Empty", DEAD)
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetReset:
+    """Where to reset offsets to. At most one field is set. Without any, offsets only move into the range of the log."""
+
+    timestamp: int | None = None  # EARLIEST, LATEST or ms since 1970
+    offset: int | None = None
+    shift: int | None = None  # a number of records; negative: back
+
+    @property
+    def timestamps(self) -> set[int]:
+        """The timestamps whose offsets `new_offset` needs."""
+        return {EARLIEST, LATEST} if self.timestamp is None else {EARLIEST, LATEST, self.timestamp}
+
+    def new_offset(self, partition: TopicPartition, committed: int | None, offsets: OffsetsByTime) -> int | None:
+        """Returns the new offset, within the range of the log. None if an offset that it needs is unknown. Pure.
+
+        :raises KafkaError: there is no committed offset to shift
+        """
+        start, end = offsets.get(EARLIEST), offsets.get(LATEST)
+        if start is None or end is None or not self.timestamps <= offsets.keys():
+            return None
+        if self.timestamp is not None:
+            wanted = offsets[self.timestamp]
+        elif self.offset is not None:
+            wanted = self.offset
+        elif committed is None and self.shift is not None:
+            raise KafkaError(f"{partition} has no committed offset to shift; use another option, such as --to-earliest")
+        else:
+            wanted = None if committed is None else committed + (self.shift or 0)
+        return end if wanted is None else min(max(wanted, start), end)
+
+
+class OffsetChange(NamedTuple):
+    """What a reset does to one partition. `old_offset` is None if the group has committed none."""
+
+    topic: str
+    partition: int
+    old_offset: int | None
+    new_offset: int
+
+
+def reset_offsets(
+    admin: Admin, group_id: str, scope: Scope | None, reset: OffsetReset, *, execute: bool
+) -> list[OffsetChange]:
+    """Returns the new offsets, sorted by partition, and with `execute` commits them.
+
+    :param scope: None means all partitions for which the group has committed an offset
+    :raises NonEmptyGroupError: the group has members
+    :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader
+    :raises KafkaError: there is no committed offset to start from
+    """
+    _check_has_no_members(admin, group_id)
+    committed = {name: entry.offset for name, entry in admin.list_consumer_group_offsets(group_id).items()}
+    partitions = sorted(committed) if scope is None else _partitions_in(admin, scope)
+    if not partitions:
+        raise KafkaError(f"group {group_id!r} has no committed offsets; choose topics with --topic")
+    offsets = offsets_by_time(admin, partitions, reset.timestamps)
+    found = {name: reset.new_offset(name, committed.get(name), each) for name, each in sorted(offsets.items())}
+    new = {name: offset for name, offset in found.items() if offset is not None}
+    if missing := [str(name) for name in partitions if name not in new]:
+        raise UnknownTopicOrPartitionError(f"{', '.join(missing)}: the partition does not exist or has no leader")
+    if execute:
+        admin.alter_consumer_group_offsets(group_id, {name: OffsetAndMetadata(at) for name, at in new.items()})
+    return [OffsetChange(*name, committed.get(name), offset) for name, offset in new.items()]
+
+
+def _check_has_no_members(admin: Admin, group_id: str) -> None:
+    try:
+        group = admin.describe_consumer_groups([group_id])[group_id]
+    except GroupIdNotFoundError:
+        return  # the first commit creates it
+    if group.state not in _WITHOUT_MEMBERS:
+        raise NonEmptyGroupError(
+            f"group {group_id!r} is {group.state} and has {len(group.members)} members; stop them first, because they "
+            "would overwrite the new offsets"
+        )
+
+
+def _partitions_in(admin: Admin, scope: Scope) -> list[TopicPartition]:
+    described = [partition for topic in admin.describe_topics(scope) for partition in topic.partitions]
+    return sorted(map(name_of, select_partitions(described, scope)))

@@ -1,0 +1,220 @@
+"""The state of a cluster as plain values: nodes, quorum, brokers, and topics with problems. For tables and `--json`.
+
+`remote.py` asks any cluster for it. `deploy/machine/local_status.py` does so for one on this machine, where the
+processes are known too. Both build it from the nodes' responses with the functions here.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import asdict, dataclass, replace
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from ....proto.errors import NodeNotReadyError
+from ...structs import DISK_STATES
+from .health import is_under_replicated
+
+if TYPE_CHECKING:
+    from ....proto.broker_pb2 import BrokerDescription, MetadataResponse, TopicDescription
+    from ....proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
+
+BROKER: Final = "broker"
+CONTROLLER: Final = "controller"
+RUNNING: Final = "running"
+DOWN: Final = "down"
+UNREACHABLE: Final = "unreachable"
+SHUTTING_DOWN: Final = "shutting down"
+_POLL_SECONDS: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStatus:
+    """The state of a node's process, and of the node in the cluster if that is known. Its pid and its files are known
+    only on this machine.
+    """
+
+    node: str
+    role: str
+    node_id: int
+    pid: int | None
+    address: str
+    data_folder: str | None
+    log: str | None
+    process: str  # running, paused, cut off, down; on other machines running, shutting down, unreachable
+    lag: int | None = None  # controllers: the number of Raft entries behind the leader
+    is_leader: bool = False  # controllers: True for the active one
+    voter: bool | None = None  # controllers: False if it lost its vote with its data, None if it does not respond
+    fenced: bool | None = None  # brokers: None if it is not registered or no broker responds
+    broker_epoch: int | None = None
+    disk: str | None = None  # brokers: "ok", "nearly full" or "full"; None if it is unknown
+    kafka_address: str | None = None  # brokers: the address for Kafka clients; `address` is for gRPC
+    in_maintenance: bool = False  # brokers: they get no leaderships
+
+    @property
+    def state(self) -> str:
+        """The state in some words."""
+        if self.process != RUNNING:
+            return self.process
+        if self.role == CONTROLLER:
+            return "running, leader" if self.is_leader else "running"
+        state = "running, fenced" if self.fenced else "running"
+        if self.in_maintenance:
+            state += ", in maintenance"
+        return state if self.disk in (None, "ok") else f"{state}, disk {self.disk}"
+
+    def with_registration(self, broker: BrokerDescription) -> Self:
+        """Adds what the metadata says about this broker."""
+        return replace(
+            self,
+            fenced=broker.fenced,
+            broker_epoch=broker.broker_epoch,
+            disk=DISK_STATES.get(broker.disk.state),
+            in_maintenance=broker.in_maintenance,
+        )
+
+    def with_raft_state(self, node: QuorumNode) -> Self:
+        """Adds what the quorum says about this controller."""
+        return replace(self, lag=node.lag if node.lag >= 0 else None, is_leader=node.is_leader)
+
+
+@dataclass(frozen=True, slots=True)
+class TopicStatus:
+    """The partitions of a topic that lack replicas or a leader."""
+
+    topic: str
+    partitions: int
+    under_replicated: tuple[int, ...]
+    offline: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterStatus:
+    """The content of `klamm status`."""
+
+    cluster_id: str | None
+    bootstrap_servers: str
+    controller_epoch: int | None
+    active_controller: str | None
+    nodes: tuple[NodeStatus, ...]
+    topics: tuple[TopicStatus, ...] | None  # None: no broker responds
+    kafka_bootstrap_servers: str = ""  # empty for a cluster without Kafka listeners
+
+    @property
+    def nodes_down(self) -> tuple[NodeStatus, ...]:
+        """The nodes that are not running."""
+        return tuple(node for node in self.nodes if node.process == DOWN)
+
+    @property
+    def healthy(self) -> bool:
+        """True if all nodes are running, there is an active controller, all controllers vote, all brokers are unfenced
+        and have space on their disks, and all partitions have all of their replicas.
+        """
+        return not self.problems
+
+    @property
+    def problems(self) -> list[str]:
+        """The reasons why the cluster is not healthy."""
+        found = [f"{node.node} is {node.process}" for node in self.nodes if node.process != RUNNING]
+        if self.active_controller is None:
+            found.append("there is no active controller")
+        if self.topics is None:
+            return [*found, "no broker responds"]
+        running = [node for node in self.nodes if node.process == RUNNING]
+        controllers = [node for node in running if node.role == CONTROLLER]
+        found += [f"{node.node} does not respond" for node in controllers if node.voter is None]
+        found += [
+            f"{node.node} does not vote: it is still catching up, or it lost its data (see `{_readmit_command(node)}`)"
+            for node in controllers
+            if node.voter is False
+        ]
+        found += [f"{node.node} is fenced" for node in running if node.fenced]
+        found += [
+            f"the disk of {node.node} is full, so that clients cannot write" for node in running if node.disk == "full"
+        ]
+        found += [
+            f"{node.node} is not registered with the controllers"
+            for node in running
+            if node.fenced is None and node.role != CONTROLLER
+        ]
+        offline = sum(bool(topic.offline) for topic in self.topics)
+        under_replicated = sum(bool(topic.under_replicated) for topic in self.topics)
+        if offline:
+            found.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
+        if under_replicated:
+            found.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
+        return found
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns plain values for JSON."""
+        return {**asdict(self), "healthy": self.healthy, "problems": self.problems}
+
+
+def cluster_status(
+    nodes: Iterable[NodeStatus],
+    quorum: DescribeQuorumResponse | None,
+    metadata: MetadataResponse | None,
+    *,
+    cluster_id: str,
+    bootstrap_servers: str,
+    kafka_bootstrap_servers: str,
+) -> ClusterStatus:
+    """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
+    topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
+    return ClusterStatus(
+        cluster_id=cluster_id or None,
+        bootstrap_servers=bootstrap_servers,
+        controller_epoch=None if quorum is None else quorum.controller_epoch,
+        active_controller=active_controller(quorum),
+        nodes=tuple(nodes),
+        topics=None if topics is None else tuple(map(_topic, topics)),
+        kafka_bootstrap_servers=kafka_bootstrap_servers,
+    )
+
+
+def active_controller(quorum: DescribeQuorumResponse | None) -> str | None:
+    """Returns the name of the active controller, or None if there is none."""
+    if quorum is None or quorum.active_controller_id < 0:
+        return None
+    return f"{CONTROLLER}-{quorum.active_controller_id}"
+
+
+def wait_until_healthy(
+    read_status: Callable[[], ClusterStatus], timeout_s: float, on_waiting: Callable[[list[str]], None]
+) -> ClusterStatus:
+    """Returns the first healthy status, or the last one when the time is over.
+
+    :param on_waiting: called with the problems whenever they change
+    :raises NodeNotReadyError: no broker responds, and the time is over
+    """
+    deadline = time.monotonic() + timeout_s
+    reported: list[str] = []
+    while True:
+        try:
+            status = read_status()
+        except NodeNotReadyError as error:
+            if time.monotonic() + _POLL_SECONDS > deadline:
+                raise
+            problems = [str(error)]
+        else:
+            problems = status.problems
+            if not problems or time.monotonic() + _POLL_SECONDS > deadline:
+                return status
+        if problems != reported:
+            on_waiting(problems)
+            reported = problems
+        time.sleep(_POLL_SECONDS)
+
+
+def _readmit_command(controller: NodeStatus) -> str:
+    """Only the clusters of `klamm up` have commands for single controllers."""
+    return "python -m klamm.controller.format --help" if controller.data_folder is None else "klamm controller readmit"
+
+
+def _topic(topic: TopicDescription) -> TopicStatus:
+    return TopicStatus(
+        topic=topic.name,
+        partitions=len(topic.partitions),
+        under_replicated=tuple(p.partition for p in topic.partitions if is_under_replicated(p)),
+        offline=tuple(p.partition for p in topic.partitions if p.leader_id < 0),
+    )

@@ -1,0 +1,72 @@
+"""Says what clients cannot do in a cluster now, and which nodes must come back. Pure.
+
+Unlike `ClusterStatus.problems`, it is silent about failures that clients do not notice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from typing import Final
+
+from ...structs import ClusterInfo, PartitionInfo
+from ..wording import partition_list
+from .cluster_status import RUNNING
+from .health import is_majority
+
+REACHABLE: Final = "reachable"
+"""The state of a controller that the active one reaches, if nothing is known about its process."""
+_NO_CONTROLLER: Final = "no failed leader is replaced, no topic can be created, and producers may have to wait"
+
+
+def outages(
+    cluster: ClusterInfo,
+    partitions: Sequence[PartitionInfo],
+    controllers: Mapping[int, str | None],
+    combined: Collection[int] = (),
+) -> list[str]:
+    """Returns a sentence for each thing that clients cannot do.
+
+    :param controllers: the state of each controller's process, or whether it is `REACHABLE`; empty if unknown
+    :param combined: the ids for which a broker and a controller are one process
+    """
+    # Without an active controller the metadata is stale, so it says nothing reliable about partitions.
+    if lost := _lost_quorum(cluster.controller_id, controllers, combined):
+        return [lost]
+    return list(_partition_outages(partitions, {each.broker_id for each in cluster.brokers if not each.fenced}))
+
+
+def _lost_quorum(active: int | None, controllers: Mapping[int, str | None], combined: Collection[int]) -> str | None:
+    gone = {node_id for node_id, state in controllers.items() if state not in (RUNNING, REACHABLE)}
+    count = len(controllers)
+    if gone and not is_majority(count - len(gone), count):
+        names = _any_of("node" if gone.issubset(combined) else "controller", gone)
+        return f"Bring back {names}: only {count - len(gone)} of {count} controllers are left, so {_NO_CONTROLLER}."
+    if active is None and REACHABLE in controllers.values():
+        return f"Wait until the controllers elect one of them, or bring back those that hang: now {_NO_CONTROLLER}."
+    return None
+
+
+def _partition_outages(partitions: Sequence[PartitionInfo], alive: Set[int]) -> Iterator[str]:
+    leaderless = [each for each in partitions if each.leader is None]
+    electable = {broker for each in leaderless for broker in each.isr or each.eligible_leader_replicas or each.replicas}
+    if missing := electable - alive:
+        yield (
+            f"Bring back {_any_of('broker', missing)}: nobody can write to {_names(leaderless)} or read from there "
+            "without a leader."
+        )
+    # A partition has eligible leader replicas only while its ISR is smaller than min.insync.replicas.
+    too_few = [each for each in partitions if each.leader is not None and each.eligible_leader_replicas]
+    if missing := {broker for each in too_few for broker in each.replicas} - alive:
+        yield (
+            f"Bring back {_any_of('broker', missing)}: producers with acks=all cannot write to {_names(too_few)}, "
+            "because fewer replicas are in sync than min.insync.replicas asks for."
+        )
+
+
+def _names(partitions: Iterable[PartitionInfo]) -> str:
+    return partition_list([f"{each.topic}-{each.partition}" for each in partitions])
+
+
+def _any_of(what: str, numbers: Iterable[int]) -> str:
+    """Returns a phrase such as "broker 2 or 3"."""
+    return f"{what} {' or '.join(map(str, sorted(numbers)))}"

@@ -1,0 +1,27 @@
+"""Phrases that several messages share. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from difflib import get_close_matches
+from typing import Final
+
+_NAMES_MAX: Final = 3
+
+
+def did_you_mean(word: str, known: Iterable[str]) -> str:
+    """Returns a hint for an error message about an unknown name, or an empty text if no known name is similar."""
+    near = get_close_matches(word, known, n=1)
+    return f" (did you mean {near[0]!r}?)" if near else ""
+
+
+def id_list(brokers: Iterable[int]) -> str | None:
+    """Returns "1,2,3", or None if there are no brokers."""
+    return ",".join(map(str, brokers)) or None
+
+
+def partition_list(names: Sequence[str]) -> str:
+    """Returns the first few names of partitions, and how many more there are."""
+    if len(names) <= _NAMES_MAX:
+        return ", ".join(names)
+    return f"{', '.join(names[: _NAMES_MAX - 1])} and {len(names) - _NAMES_MAX + 1} more partitions"

@@ -1,0 +1,73 @@
+"""The status of a cluster on this machine: what its nodes report, and the state of their processes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from ...client.operations.status.cluster_status import ClusterStatus, NodeStatus, cluster_status
+from .cluster_processes import ClusterProcesses
+from .layout import CONTROLLER, ClusterLayout
+
+if TYPE_CHECKING:
+    from ...proto.broker_pb2 import DescribeClusterResponse
+    from ...proto.controller_pb2 import DescribeQuorumResponse
+    from .cluster_observer import ClusterObserver
+
+
+def node_statuses(layout: ClusterLayout, processes: ClusterProcesses) -> tuple[NodeStatus, ...]:
+    """Returns what is known without asking the nodes."""
+    return tuple(
+        NodeStatus(
+            node=spec.name,
+            role=spec.role,
+            node_id=spec.node_id,
+            pid=processes.pid(spec),
+            address=spec.address,
+            data_folder=str(spec.data_folder),
+            log=str(spec.log_path),
+            process=processes.state(spec).value,
+            kafka_address=spec.kafka_address,
+        )
+        for spec in layout.nodes
+    )
+
+
+def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: ClusterObserver) -> ClusterStatus:
+    """Returns the whole state, as far as the nodes respond."""
+    from .cluster_observer import newest  # imported here, because it imports grpc
+
+    controllers = observer.controllers()
+    quorum = newest(controllers.values())
+    cluster = observer.cluster()
+    metadata = observer.metadata()
+    return cluster_status(
+        (
+            _controller(node, controllers, quorum) if node.role == CONTROLLER else _broker(node, cluster)
+            for node in node_statuses(layout, processes)
+        ),
+        quorum,
+        metadata,
+        cluster_id="" if quorum is None else quorum.cluster_id,
+        bootstrap_servers=layout.bootstrap_servers,
+        kafka_bootstrap_servers=layout.kafka_bootstrap_servers,
+    )
+
+
+def _controller(
+    node: NodeStatus, responses: Mapping[int, DescribeQuorumResponse], quorum: DescribeQuorumResponse | None
+) -> NodeStatus:
+    members = () if quorum is None else quorum.nodes
+    member = next((each for each in members if each.controller_id == node.node_id), None)
+    if node.node_id in responses:
+        # A controller that `klamm controller remove` took out of the quorum has no vote, and that is no problem.
+        node = replace(node, voter=responses[node.node_id].voter or member is None)
+    return node if member is None else node.with_raft_state(member)
+
+
+def _broker(node: NodeStatus, cluster: DescribeClusterResponse | None) -> NodeStatus:
+    for broker in () if cluster is None else cluster.brokers:
+        if broker.broker_id == node.node_id:
+            return node.with_registration(broker)
+    return node
