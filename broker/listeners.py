@@ -11,29 +11,19 @@ from __future__ import annotations
 import re
 import ssl
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from ..cluster.settings.kafka_properties import PROTOCOL_MAP
-from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, NodeConfigKey, parse_int
-from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS
-from ..cluster.settings.tls_keys import (
-    CIPHER_SUITES,
-    CLIENT_AUTH,
-    ENABLED_PROTOCOLS,
-    KEYSTORE_KEY,
-    KEYSTORE_LOCATION,
-    TLS_KEYS,
-    TlsConfig,
-    tls_config,
-)
+from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, parse_int
+from ..cluster.settings.node_network_keys import NodeNetworkConfig
+from ..cluster.settings.setting import build, derived_from, key_of, keys_of, same_setting, setting, view
+from ..cluster.settings.tls_keys import CLIENT_AUTH, KEYSTORE_KEY, KEYSTORE_LOCATION, TlsConfig, tls_config
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
 from ..proto.transport.node_network import NodeNetwork
-from .security.principal_rules import DEFAULT_RULES, PrincipalRule, parse_principal_rules
-from .security.sasl.config import SaslConfig
-from .security.sasl.keys import ENABLED_MECHANISMS, KEYS_OF_MECHANISMS, SASL_KEYS, sasl_config
-from .security.sasl.mechanisms import MECHANISMS
+from .security.principal_rules import PrincipalRule, parse_principal_rules
+from .security.sasl.config import ENABLED_MECHANISMS, MECHANISMS, MechanismConfig, OAuthConfig, SaslConfig, sasl_config
 
 DEFAULT_LISTENERS: Final[Mapping[str, Address]] = {
     GRPC_LISTENER: Address("127.0.0.1", 9192),
@@ -41,10 +31,11 @@ DEFAULT_LISTENERS: Final[Mapping[str, Address]] = {
 }
 LISTENER_PREFIX: Final = "listener.name."
 _NODES_PORT: Final = 9392  # in advice
-_OF_NODES: Final = frozenset(key.name for key in NODE_NETWORK_KEYS if key.name.startswith(LISTENER_PREFIX))
+_OF_NODES: Final = frozenset(key.name for key in keys_of(NodeNetworkConfig) if key.name.startswith(LISTENER_PREFIX))
 _ANYWHERE: Final = frozenset({"0.0.0.0", "::"})
 _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.ASCII)
 _INT_MAX: Final = 2**31 - 1
+_LOGIN_SECONDS_MAX: Final = 10.0
 
 
 def _checked_rules(text: str) -> str:
@@ -52,48 +43,21 @@ def _checked_rules(text: str) -> str:
     return text
 
 
-PROTOCOLS = NodeConfigKey(
-    PROTOCOL_MAP,
-    str,  # the form was checked when names were translated (kafka_properties.py)
-    "",
-    "How each listener is protected, as a comma-separated list of NAME:PROTOCOL. The protocols are PLAINTEXT, SSL "
-    "(TLS), SASL_PLAINTEXT (clients log in) and SASL_SSL (both). A listener that is not in the list has the protocol "
-    "that it is named after; KAFKA and GRPC have PLAINTEXT.",
-)
-PRINCIPAL_RULES = NodeConfigKey(
-    "ssl.principal.mapping.rules",
-    _checked_rules,
-    "DEFAULT",
-    "How the subject of a client's certificate becomes a user name: rules such as `RULE:^CN=([^,]+).*$/$1/L`, of which "
-    "the first that matches counts, or DEFAULT for the whole subject.",
-)
-UNAUTHENTICATED_PER_IP_MAX = NodeConfigKey(
-    "max.connections.per.ip.before.login",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    500,
-    "The number of connections from one IP address whose clients have not logged in yet. Further Kafka "
-    "connections are closed at once. Those to the listener GRPC are counted apart, and closed within seconds.",
-)
-CONNECTION_RATE_MAX = NodeConfigKey(
-    "max.connection.creation.rate",
-    parse_int(minimum=1, maximum=_INT_MAX),
-    _INT_MAX,
-    "How many Kafka connections per second the broker accepts. Those beyond it wait for their turn. With "
-    "listener.name.<name>. before it, it limits one listener. Limits for single addresses are quotas: "
-    "connection_creation_rate.",
-)
-SECURITY_KEYS: Final = (PROTOCOLS, *TLS_KEYS, PRINCIPAL_RULES, *SASL_KEYS, UNAUTHENTICATED_PER_IP_MAX)
-_OF_ONE_LISTENER: Final = ConfigDefinition((*TLS_KEYS, PRINCIPAL_RULES, *SASL_KEYS), role="broker")
-_OF_ONE_MECHANISM: Final = frozenset(key.name for key in KEYS_OF_MECHANISMS)
-
-
 @dataclass(frozen=True, slots=True)
 class ListenerSecurity:
     """How a listener is protected. By default not at all."""
 
-    tls: TlsConfig | None = None
-    sasl: SaslConfig | None = None
-    principal_rules: tuple[PrincipalRule, ...] = DEFAULT_RULES
+    tls: TlsConfig | None = derived_from(TlsConfig, default_factory=lambda: None)
+    _: KW_ONLY
+    principal_rules: tuple[PrincipalRule, ...] = setting(
+        "ssl.principal.mapping.rules",
+        "DEFAULT",
+        _checked_rules,
+        "How the subject of a client's certificate becomes a user name: rules such as `RULE:^CN=([^,]+).*$/$1/L`, of "
+        "which the first that matches counts, or DEFAULT for the whole subject.",
+        convert=parse_principal_rules,
+    )
+    sasl: SaslConfig | None = derived_from(SaslConfig, default_factory=lambda: None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,37 +72,89 @@ class ListenerConfig:
 
 
 @dataclass(frozen=True, slots=True)
-class KafkaConfig:
-    """The listeners for Kafka clients, and the limits that they share, with the defaults of the configuration file."""
+class GrpcLimits:
+    """The limits for the connections of Klamm's own clients."""
 
-    listeners: tuple[ListenerConfig, ...]
-    request_bytes_max: int = 104_857_600
-    queued_request_bytes_max: int = 268_435_456
-    connections_idle_ms_max: int = 600_000
-    connections_max: int = _INT_MAX
-    connections_per_ip_max: int = _INT_MAX
-    connection_rate_max: int = _INT_MAX  # new ones per second, at all listeners together
-    unauthenticated_per_ip_max: int = 500  # connections whose clients have not logged in
-    login_seconds_max: float = 10.0
+    connections_per_ip_max: int | None = None  # None: no limit
+    unauthenticated_per_ip_max: int = setting(
+        "max.connections.per.ip.before.login",
+        500,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "The number of connections from one IP address whose clients have not logged in yet. Further Kafka "
+        "connections are closed at once. Those to the listener GRPC are counted apart, and closed within seconds.",
+    )
+    login_seconds_max: float = _LOGIN_SECONDS_MAX
+
+    @classmethod
+    def from_values(cls, values: ConfigValues, *, is_for_nodes: bool) -> GrpcLimits:
+        """Reads these settings of a file. If other brokers use the listener, no limit must keep followers out."""
+        per_ip_max = view(KafkaConfig, values).connections_per_ip_max
+        return build(cls, values, connections_per_ip_max=None if is_for_nodes or per_ip_max == _INT_MAX else per_ip_max)
 
 
 @dataclass(frozen=True, slots=True)
-class GrpcLimits:
-    """For the connections of Klamm's own clients, with the defaults of the configuration file."""
+class KafkaConfig:
+    """The listeners for Kafka clients, and the limits that they share."""
 
-    connections_per_ip_max: int | None = None
-    unauthenticated_per_ip_max: int = 500  # connections whose clients have not logged in
-    login_seconds_max: float = 10.0
+    listeners: tuple[ListenerConfig, ...]
+    request_bytes_max: int = setting(
+        "socket.request.max.bytes",
+        104_857_600,
+        parse_int(minimum=1024, maximum=_INT_MAX),
+        "The largest request that a Kafka client may send. The broker disconnects a client that sends a larger one.",
+    )
+    queued_request_bytes_max: int = setting(
+        "queued.max.request.bytes",
+        268_435_456,
+        parse_int(minimum=1024),
+        "The memory for Kafka requests that wait to be processed, over all connections. When it is used up, the "
+        "broker stops reading from clients until requests are done.",
+    )
+    connections_idle_ms_max: int = setting(
+        "connections.max.idle.ms",
+        600_000,
+        parse_int(minimum=1),
+        "Kafka connections that are idle for this long are closed.",
+    )
+    connections_max: int = setting(
+        "max.connections",
+        _INT_MAX,
+        parse_int(minimum=0, maximum=_INT_MAX),
+        "The number of Kafka connections that may be open at the same time. Further connections are closed at once.",
+    )
+    connections_per_ip_max: int = setting(
+        "max.connections.per.ip",
+        _INT_MAX,
+        parse_int(minimum=0, maximum=_INT_MAX),
+        "The number of Kafka connections that may be open from one IP address. Further connections are closed at "
+        "once. Connections to the listener GRPC are counted apart and closed within seconds, unless other brokers "
+        "use it, too.",
+    )
+    connection_rate_max: int = setting(
+        "max.connection.creation.rate",
+        _INT_MAX,
+        parse_int(minimum=1, maximum=_INT_MAX),
+        "How many Kafka connections per second the broker accepts. Those beyond it wait for their turn. With "
+        "listener.name.<name>. before it, it limits one listener. Limits for single addresses are quotas: "
+        "connection_creation_rate.",
+    )
+    unauthenticated_per_ip_max: int = same_setting(GrpcLimits, "unauthenticated_per_ip_max")
+    login_seconds_max: float = _LOGIN_SECONDS_MAX
+
+
+_CONNECTION_RATE_MAX: Final = key_of(KafkaConfig, "connection_rate_max")
+_OF_ONE_LISTENER: Final = ConfigDefinition(keys_of(ListenerSecurity), role="broker")
+_OF_ONE_MECHANISM: Final = frozenset(key.name for key in (*keys_of(MechanismConfig), *keys_of(OAuthConfig)))
 
 
 def read_listeners(
     listeners: Mapping[str, Address],
     advertised: Mapping[str, Address],
     controllers: Iterable[Address],
-    values: ConfigValues,
+    protocol_map: str,
     properties: Mapping[str, str],
 ) -> dict[str, ListenerConfig]:
-    """All listeners by name. `properties` are the lines of the file, `values` their typed values.
+    """All listeners by name. `properties` are the lines of the file.
 
     :raises KafkaConfigurationError: one of them could not work
     """
@@ -147,7 +163,7 @@ def read_listeners(
     _check_advertised(advertised, listeners, controllers)
     special = _special_properties(properties, listeners)
     rates = {name: _connection_rate(name, special[name]) for name in listeners if name != GRPC_LISTENER}
-    protocols = _protocols([name for name in listeners if name != NODES_LISTENER], values[PROTOCOLS])
+    protocols = _protocols([name for name in listeners if name != NODES_LISTENER], protocol_map)
     _check_used(properties, protocols)
     for name, protocol in protocols.items():
         _check_used(special[name], {name: protocol})
@@ -185,8 +201,8 @@ def _check_grpc_tls(tls: TlsConfig) -> None:
     """gRPC for Python has no way to choose versions and ciphers. People who do believe that others are not accepted."""
     versions = "TLSv1.2,TLSv1.3"
     for key, is_given, wanted in (
-        (ENABLED_PROTOCOLS, tls.versions != TlsConfig(tls.files).versions, versions),
-        (CIPHER_SUITES, bool(tls.ciphers), ""),
+        (key_of(TlsConfig, "versions"), tls.versions != TlsConfig(tls.files).versions, versions),
+        (key_of(TlsConfig, "ciphers"), bool(tls.ciphers), ""),
     ):
         if is_given:
             raise KafkaConfigurationError(
@@ -199,19 +215,19 @@ def open_listener_remarks(grpc: ListenerConfig, others: Iterable[ListenerConfig]
     """What a broker's log should say if clients must say who they are, but a port with a default name was forgotten."""
     named = {part.partition(":")[0].strip() for part in protocols.split(",")}
     listeners = (grpc, *others)
-    locked = [each.name for each in listeners if _is_locked(each.security)]
+    protected = [each.name for each in listeners if _requires_login(each.security)]
     return tuple(
-        f"clients must log in at {', '.join(locked)}, but whoever reaches {each.name}://{each.listen} need not; "
+        f"clients must log in at {', '.join(protected)}, but whoever reaches {each.name}://{each.listen} need not; "
         f"add {each.name}:SASL_SSL to {PROTOCOL_MAP}, or {each.name}:PLAINTEXT if it is meant to be open"
         for each in listeners
-        if locked
+        if protected
         and each.name in DEFAULT_LISTENERS
         and each.name not in named
         and not _LOOPBACK.fullmatch(each.listen.host)
     )
 
 
-def _is_locked(security: ListenerSecurity) -> bool:
+def _requires_login(security: ListenerSecurity) -> bool:
     return security.sasl is not None or (security.tls is not None and security.tls.client_auth is ssl.CERT_REQUIRED)
 
 
@@ -268,10 +284,10 @@ def _check_advertised(
                 f"advertised.listeners={name}://<this machine's address>:{port}"
             )
         if elsewhere is not None and name not in advertised and _LOOPBACK.fullmatch(address.host):
-            raise KafkaConfigurationError(_found_nowhere(name, listeners, elsewhere))
+            raise KafkaConfigurationError(_unreachable_address_message(name, listeners, elsewhere))
 
 
-def _found_nowhere(name: str, listeners: Mapping[str, Address], controller: Address) -> str:
+def _unreachable_address_message(name: str, listeners: Mapping[str, Address], controller: Address) -> str:
     """The error message for an advertised loopback address, with which others would connect to their own machines."""
     wanted = ",".join(f"{each}://<this machine's address>:{address.port}" for each, address in listeners.items())
     address = listeners[name]
@@ -309,11 +325,11 @@ def _special_properties(properties: Mapping[str, str], listeners: Iterable[str])
 
 def _connection_rate(name: str, special: dict[str, str]) -> int:
     """Takes the limit of one listener out of its settings. That for all listeners does not apply to each of them."""
-    text = special.pop(CONNECTION_RATE_MAX.name, None)
+    text = special.pop(_CONNECTION_RATE_MAX.name, None)
     try:
-        return _INT_MAX if text is None else CONNECTION_RATE_MAX.parse(text)
+        return _INT_MAX if text is None else _CONNECTION_RATE_MAX.parse(text)
     except ValueError as error:
-        key = f"{LISTENER_PREFIX}{name.lower()}.{CONNECTION_RATE_MAX.name}"
+        key = f"{LISTENER_PREFIX}{name.lower()}.{_CONNECTION_RATE_MAX.name}"
         raise KafkaConfigurationError(f"{key}={text}: {error}") from None
 
 
@@ -360,7 +376,9 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
     }
     try:
         values = _OF_ONE_LISTENER.resolve(general | own)
-        return ListenerSecurity(
+        return build(
+            ListenerSecurity,
+            values,
             tls=tls_config(values) if has_tls else None,
             sasl=(
                 sasl_config(
@@ -371,7 +389,6 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
                 if has_sasl
                 else None
             ),
-            principal_rules=parse_principal_rules(values[PRINCIPAL_RULES]),
         )
     except KafkaConfigurationError as error:
         raise KafkaConfigurationError(f"listener {name} ({protocol}): {error}") from None

@@ -27,11 +27,11 @@ from typing import Any
 
 from ..cluster.settings.kafka_properties import from_kafka
 from ..cluster.settings.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
-from ..cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network
+from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network
+from ..cluster.settings.setting import keys_of, view
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import NodeId
 from ..proto.transport.node_identity import NodeRole
-from .config import BOOTSTRAP, METADATA_LOG_DIR, NODE_ID, QUORUM_ID, VOTERS, read_properties
+from .config import BOOTSTRAP, METADATA_LOG_DIR, NODE_ID, QUORUM_ID, VOTERS, ControllerConfig, read_properties
 from .first_start import check_is_new
 from .first_users import add_option, encode_users, parse_users
 from .raft.contract import DataFolderError
@@ -91,9 +91,9 @@ def _ask_others(config: Path | None, quorum_id: str) -> None:
     """:raises DataFolderError: this controller may have taken part in the quorum before."""
     properties = {} if config is None else _properties(config)
     if NODE_ID.name in properties and (VOTERS.name in properties or BOOTSTRAP.name in properties):
-        values = _values(properties, NODE_ID, VOTERS, *NODE_NETWORK_KEYS)
-        node_id = NodeId(values[NODE_ID])
-        voters = {NodeId(voter): address for voter, address in (values[VOTERS] or {}).items()}
+        values = _values(properties, NODE_ID, VOTERS, *keys_of(NodeNetworkConfig))
+        given = view(ControllerConfig, values)
+        node_id, voters = given.node_id, given.voters
         network = node_network(values, NodeRole.CONTROLLER, node_id)  # without it, no other controller would answer
         if asyncio.run(check_is_new(node_id, voters, quorum_id, network)):
             return
@@ -109,8 +109,8 @@ def _folder_and_quorum(given: argparse.Namespace) -> tuple[Path, str]:
     folder: Path | None = given.data_folder
     quorum_id: str | None = given.quorum_id
     if folder is None or quorum_id is None:
-        values = _values(_properties(given.config), METADATA_LOG_DIR, QUORUM_ID)
-        folder, quorum_id = folder or Path(values[METADATA_LOG_DIR]), quorum_id or values[QUORUM_ID]
+        in_file = view(ControllerConfig, _values(_properties(given.config), METADATA_LOG_DIR, QUORUM_ID))
+        folder, quorum_id = folder or in_file.metadata_log_dir, quorum_id or in_file.quorum_id
     return folder, quorum_id
 
 

@@ -198,7 +198,7 @@ class ControllerServer:
         await self._raft.start()
         self._fill_spare_space()
         await self._server.start()
-        if self._config.leader_imbalance_check_s is not None:
+        if self._config.auto_leader_rebalance:
             balance = keep_balanced(
                 self._controller, self._config.leader_imbalance_check_s, lambda: self._sessions.full_brokers
             )

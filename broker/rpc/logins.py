@@ -30,10 +30,10 @@ from ..security.cluster_secret import ClusterSecret, Submit
 from ..security.identity import ClientIdentity, identify
 from ..security.login_counts import LoginCounts
 from ..security.login_token import LIFETIME_MS_MAX, LoginTokens
-from ..security.sasl.config import SaslConfig
+from ..security.sasl.config import OAUTHBEARER, SaslConfig
 from ..security.sasl.credentials import Credentials
 from ..security.sasl.exchange import Exchange, LoginError, LoginPostponedError, Response
-from ..security.sasl.mechanisms import OAUTHBEARER, Mechanisms
+from ..security.sasl.mechanisms import Mechanisms
 from ..security.sasl.plain import PasswordChecker
 from .errors import Context, abort
 from .peer import client_host

@@ -1,4 +1,4 @@
-"""The setting `num.workers`, and what each worker gets of its own.
+"""What each of the `num.workers` processes of a broker gets of its own.
 
 worker    id                folder               each port, also the advertised ones
 0         node.id           log.dirs             as configured; this is the broker's own process
@@ -11,21 +11,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...cluster.settings.node_config import Address, NodeConfigKey, parse_int
+from ...cluster.settings.node_config import PORT_MAX, Address
 from ...proto.errors import KafkaConfigurationError
-from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
+from ...proto.identifiers import WORKER_ID_STEP, worker_ids
 from ...proto.transport.node_identity import NodeName, NodeRole, node_names
 from ...proto.transport.node_network import NodeNetwork
 
-_PORT_MAX: Final = 65_535
-
-NUM_WORKERS = NodeConfigKey(
-    "num.workers",
-    parse_int(minimum=1, maximum=WORKERS_MAX),
-    1,
-    "The number of processes of this broker. Each uses one core, owns partitions, and listens on the ports that follow "
-    "those of the one before. Clients see each as a broker. See [scaling.md](scaling.md).",
-)
+NUM_WORKERS: Final = "num.workers"
 
 
 def worker_folder(log_dir: Path, number: int) -> Path:
@@ -49,7 +41,7 @@ def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Ma
         return
     if node_id >= WORKER_ID_STEP:
         raise KafkaConfigurationError(
-            f"{NUM_WORKERS.name}={count}: node.id must be below {WORKER_ID_STEP}, because workers get the ids above"
+            f"{NUM_WORKERS}={count}: node.id must be below {WORKER_ID_STEP}, because workers get the ids above"
         )
     for host in {address.host for address in advertised.values()}:
         check_ports(count, {f"the advertised {name}": at.port for name, at in advertised.items() if at.host == host})
@@ -59,7 +51,7 @@ def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Ma
         for worker_id in worker_ids(node_id, count):
             if (wanted := NodeName(network.cluster, NodeRole.BROKER, worker_id)) not in names:
                 raise KafkaConfigurationError(
-                    f"{NUM_WORKERS.name}={count}: the certificate of this node must name each worker, and lacks "
+                    f"{NUM_WORKERS}={count}: the certificate of this node must name each worker, and lacks "
                     f"{wanted}; create it with `klamm certs node {node_id} HOST --workers {count}`"
                 )
 
@@ -74,14 +66,14 @@ def check_ports(count: int, ports: Mapping[str, int], single: Mapping[str, int] 
         for other_name, other in {**ports, **(single or {})}.items():
             if 0 < port < other < port + count:
                 raise KafkaConfigurationError(
-                    f"{NUM_WORKERS.name}={count}: {name} needs the ports {port} to {port + count - 1}, but "
+                    f"{NUM_WORKERS}={count}: {name} needs the ports {port} to {port + count - 1}, but "
                     f"{other_name} has {other}; choose ports that are at least {count} apart"
                 )
 
 
 def _check_last_port(count: int, name: str, port: int) -> None:
-    if port + count - 1 > _PORT_MAX:
+    if port + count - 1 > PORT_MAX:
         raise KafkaConfigurationError(
-            f"{NUM_WORKERS.name}={count}: {name} needs the ports {port} to {port + count - 1}, but there are none "
-            f"above {_PORT_MAX}; choose a lower one"
+            f"{NUM_WORKERS}={count}: {name} needs the ports {port} to {port + count - 1}, but there are none "
+            f"above {PORT_MAX}; choose a lower one"
         )

@@ -1,23 +1,74 @@
-"""The settings that decide about access together with the entries, under Kafka's names."""
+"""The settings that decide about access together with the ACLs, under Kafka's names."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
+from ...proto.errors import KafkaConfigurationError
+from ..settings.node_config import ConfigValues, parse_bool
+from ..settings.setting import build, setting, view
 from .access_rules import AccessRules
-from .acls import Operation, ResourceType
+from .acls import USER_PREFIX, Operation, ResourceType
+
+STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+"""Kafka's class name, so that its configuration files work unchanged."""
+
+
+def _parse_authorizer(text: str) -> str:
+    if text not in ("", STANDARD_AUTHORIZER):
+        raise ValueError(f"must be {STANDARD_AUTHORIZER}, or empty for none")
+    return text
+
+
+def _parse_super_users(text: str) -> tuple[str, ...]:
+    users = tuple(user.strip() for user in text.split(";") if user.strip())
+    for user in users:
+        name = user.removeprefix(USER_PREFIX)
+        if name in ("", user) or f",{USER_PREFIX}" in name:
+            raise ValueError(f"{user!r} must have the form User:<name>; separate users by semicolons")
+    return users
 
 
 @dataclass(frozen=True, slots=True)
 class Authorization:
-    """One for each node. Broker and controllers of a cluster should have the same."""
+    """One node's settings for access control. All brokers and controllers of a cluster should have the same."""
 
-    enabled: bool = False
-    """False: everybody may do everything, as in an Apache Kafka without `authorizer.class.name`."""
-    super_users: frozenset[str] = frozenset()
-    """Principals that may do everything, whatever an entry says: `super.users`."""
-    allows_without_entries: bool = False
-    """`allow.everyone.if.no.acl.found`"""
+    enabled: bool = setting(
+        "authorizer.class.name",
+        "",
+        _parse_authorizer,
+        f"Set it to {STANDARD_AUTHORIZER} to check access control lists (ACLs). Without it, every client may do "
+        "everything. All brokers and controllers must have the same value.",
+        convert=bool,
+    )
+    super_users: frozenset[str] = setting(
+        "super.users",
+        tuple[str, ...](),
+        _parse_super_users,
+        "Users that may do everything, whatever the ACLs say. Separate them by semicolons: User:admin;User:operator.",
+        convert=frozenset,
+    )
+    allows_without_entries: bool = setting(
+        "allow.everyone.if.no.acl.found",
+        False,
+        parse_bool,
+        "Whether everybody may use a resource that has no ACL. Once it has one, only the ACLs decide.",
+    )
+
+    @classmethod
+    def from_values(cls, values: ConfigValues) -> Authorization:
+        """Reads these settings of a file.
+
+        :raises KafkaConfigurationError: there are super users, but everybody else may do everything, too
+        """
+        given = view(cls, values)
+        if given.super_users and not given.enabled:
+            raise KafkaConfigurationError(
+                "super.users has no effect without authorizer.class.name: every client may do everything. Set "
+                f"authorizer.class.name={STANDARD_AUTHORIZER}, or remove super.users"
+            )
+        return build(cls, values)
 
     def allows(
         self,

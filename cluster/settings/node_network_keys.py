@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -12,49 +13,61 @@ from ...proto.identifiers import NODES_LISTENER
 from ...proto.transport.node_identity import NodeRole, own_name
 from ...proto.transport.node_network import NodeNetwork
 from ...proto.transport.tls.certificates import Certificates, TlsFiles, TlsStores
-from .node_config import Address, ConfigValues, NodeConfigKey, parse_text
+from .node_config import Address, ConfigValues, parse_text
+from .setting import key_of, setting, view
 
 _PREFIX: Final = f"listener.name.{NODES_LISTENER.lower()}.ssl"
 _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.ASCII)
 
-SOCKET_DIR: NodeConfigKey[str | None] = NodeConfigKey(
-    "node.socket.dir",
-    parse_text,
-    None,
-    "If all nodes run on this machine: the directory through which they reach each other, instead of over TCP. Only "
-    "the user of the nodes may enter it, so nobody else can pose as a node. It must be the same for all nodes.",
-)
-KEY_STORE: NodeConfigKey[str | None] = NodeConfigKey(
-    f"{_PREFIX}.keystore.location",
-    parse_text,
-    None,
-    "If nodes run on several machines: the PEM file with this node's private key, its certificate, and the "
-    "certificates of those who issued it. Nodes then encrypt what they say to each other, and prove who they are "
-    "([security.md](security.md)). The file is read again when it changes.",
-)
-KEY_PASSWORD: NodeConfigKey[str | None] = NodeConfigKey(
-    f"{_PREFIX}.key.password",
-    parse_text,
-    None,
-    "The password of this private key, if it is encrypted.",
-    is_sensitive=True,
-)
-TRUST_STORE: NodeConfigKey[str | None] = NodeConfigKey(
-    f"{_PREFIX}.truststore.location",
-    parse_text,
-    None,
-    "The PEM file with the certificates of the authorities (CAs) that issue the certificates of nodes. It is read "
-    "again when it changes.",
-)
-NODE_NETWORK_KEYS: Final = (SOCKET_DIR, KEY_STORE, KEY_PASSWORD, TRUST_STORE)
+
+@dataclass(frozen=True, slots=True)
+class NodeNetworkConfig:
+    """The settings from which `node_network` makes a `NodeNetwork`."""
+
+    socket_dir: str | None = setting(
+        "node.socket.dir",
+        None,
+        parse_text,
+        "If all nodes run on this machine: the directory through which they reach each other, instead of over TCP. "
+        "Only the user of the nodes may enter it, so nobody else can pose as a node. It must be the same for all "
+        "nodes.",
+    )
+    key_store: str | None = setting(
+        f"{_PREFIX}.keystore.location",
+        None,
+        parse_text,
+        "If nodes run on several machines: the PEM file with this node's private key, its certificate, and the "
+        "certificates of those who issued it. Nodes then encrypt what they say to each other, and prove who they are "
+        "([security.md](security.md)). The file is read again when it changes.",
+    )
+    key_password: str | None = setting(
+        f"{_PREFIX}.key.password",
+        None,
+        parse_text,
+        "The password of this private key, if it is encrypted.",
+        is_sensitive=True,
+    )
+    trust_store: str | None = setting(
+        f"{_PREFIX}.truststore.location",
+        None,
+        parse_text,
+        "The PEM file with the certificates of the authorities (CAs) that issue the certificates of nodes. It is "
+        "read again when it changes.",
+    )
+
+
+SOCKET_DIR: Final = key_of(NodeNetworkConfig, "socket_dir")
+KEY_STORE: Final = key_of(NodeNetworkConfig, "key_store")
+_TRUST_STORE: Final = key_of(NodeNetworkConfig, "trust_store")
 
 
 def node_network(values: ConfigValues, role: NodeRole, node_id: int) -> NodeNetwork:
-    """The settings of one node.
+    """How one node reaches the others.
 
     :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
     """
-    folder, key_store, trust_store = values[SOCKET_DIR], values[KEY_STORE], values[TRUST_STORE]
+    given = view(NodeNetworkConfig, values)
+    folder, key_store, trust_store = given.socket_dir, given.key_store, given.trust_store
     if folder is not None and (key_store or trust_store):
         raise KafkaConfigurationError(
             f"{SOCKET_DIR.name}: nodes on one machine need no certificates, and nodes on several machines cannot use "
@@ -63,9 +76,9 @@ def node_network(values: ConfigValues, role: NodeRole, node_id: int) -> NodeNetw
     if key_store is None and trust_store is None:
         return NodeNetwork(None if folder is None else Path(folder))
     if key_store is None or trust_store is None:
-        missing = KEY_STORE if key_store is None else TRUST_STORE
+        missing = KEY_STORE if key_store is None else _TRUST_STORE
         raise KafkaConfigurationError(f"{missing.name} is required, too; docs/security.md shows what nodes need")
-    return network_with_certificates(Path(key_store), Path(trust_store), role, node_id, values[KEY_PASSWORD])
+    return network_with_certificates(Path(key_store), Path(trust_store), role, node_id, given.key_password)
 
 
 def network_with_certificates(
@@ -99,7 +112,7 @@ def network_with_certificates(
 
 
 def open_network_remarks(network: NodeNetwork, listeners: Iterable[Address]) -> tuple[str, ...]:
-    """What a node's log should say if strangers could pose as nodes at these listeners."""
+    """What a node's log should say if anybody could pose as nodes at these listeners."""
     if network.is_closed:
         return ()
     return tuple(

@@ -11,7 +11,8 @@ from typing import Final
 from ...proto.errors import KafkaConfigurationError
 from ...proto.transport.tls.certificates import Certificates, Source, TlsFiles, TlsStores
 from ...proto.transport.tls.names import CertificateNames
-from .node_config import ConfigValues, NodeConfigKey, parse_bool, parse_text
+from .node_config import ConfigValues, parse_bool, parse_text
+from .setting import build, derived_from, key_of, setting, view
 
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
@@ -102,96 +103,84 @@ def _openssl_name(name: str) -> str:
     return f"{exchange}-AES{found['bits']}-GCM-SHA{found[3]}" if found["bits"] else f"{exchange}-CHACHA20-POLY1305"
 
 
-KEYSTORE_TYPE = NodeConfigKey("ssl.keystore.type", _parse_store_type, "PEM", "The format of the key store: PEM.")
-KEYSTORE_LOCATION: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.keystore.location",
-    _parse_location,
-    None,
-    "The PEM file with the private key, its certificate, and those of its issuers, in this order. The node looks at it "
-    "once a minute, and uses a new certificate without a restart.",
-)
-KEYSTORE_KEY: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.keystore.key", _parse_pem, None, "The private key itself, in PEM, instead of a file.", is_sensitive=True
-)
-KEYSTORE_CHAIN: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.keystore.certificate.chain",
-    _parse_certificates,
-    None,
-    "The certificate for `ssl.keystore.key`, and those of its issuers, in PEM.",
-)
-KEY_PASSWORD: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.key.password", parse_text, None, "The password of the private key, if it is encrypted.", is_sensitive=True
-)
-TRUSTSTORE_TYPE = NodeConfigKey("ssl.truststore.type", _parse_store_type, "PEM", "The format of the trust store: PEM.")
-TRUSTSTORE_LOCATION: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.truststore.location",
-    _parse_location,
-    None,
-    "The PEM file with the certificates of the authorities (CAs) that clients' certificates must come from.",
-)
-TRUSTSTORE_CERTIFICATES: NodeConfigKey[str | None] = NodeConfigKey(
-    "ssl.truststore.certificates",
-    _parse_certificates,
-    None,
-    "These certificates themselves, in PEM, instead of a file.",
-)
-CLIENT_AUTH = NodeConfigKey(
-    "ssl.client.auth",
-    _parse_client_auth,
-    "none",
-    "Whether clients show a certificate: none, requested (they may), or required.",
-)
-ENABLED_PROTOCOLS: NodeConfigKey[tuple[str, ...]] = NodeConfigKey(
-    "ssl.enabled.protocols",
-    _parse_versions,
-    tuple(_VERSIONS),
-    "The versions of TLS that clients may use: TLSv1.2, TLSv1.3, or both.",
-)
-CIPHER_SUITES = NodeConfigKey(
-    "ssl.cipher.suites",
-    _parse_suites,
-    "",
-    "The cipher suites for TLSv1.2, by Java's or OpenSSL's names. Default: safe ones.",
-)
-ALLOW_DN_CHANGES = NodeConfigKey(
-    "ssl.allow.dn.changes",
-    parse_bool,
-    False,
-    "Whether a certificate that replaces another while the node runs may have another subject.",
-)
-ALLOW_SAN_CHANGES = NodeConfigKey(
-    "ssl.allow.san.changes",
-    parse_bool,
-    False,
-    "Whether such a certificate may lack some of the other names of the one before.",
-)
-TLS_KEYS: Final = (
-    KEYSTORE_TYPE,
-    KEYSTORE_LOCATION,
-    KEYSTORE_KEY,
-    KEYSTORE_CHAIN,
-    KEY_PASSWORD,
-    TRUSTSTORE_TYPE,
-    TRUSTSTORE_LOCATION,
-    TRUSTSTORE_CERTIFICATES,
-    CLIENT_AUTH,
-    ENABLED_PROTOCOLS,
-    CIPHER_SUITES,
-    ALLOW_DN_CHANGES,
-    ALLOW_SAN_CHANGES,
-)
+@dataclass(frozen=True, slots=True)
+class TlsStoreConfig:
+    """The settings that say where the key store and the trust store are. They become `TlsFiles`."""
+
+    key_store_type: str = setting("ssl.keystore.type", "PEM", _parse_store_type, "The format of the key store: PEM.")
+    key_store_location: str | None = setting(
+        "ssl.keystore.location",
+        None,
+        _parse_location,
+        "The PEM file with the private key, its certificate, and those of its issuers, in this order. The node looks "
+        "at it once a minute, and uses a new certificate without a restart.",
+    )
+    key: str | None = setting(
+        "ssl.keystore.key", None, _parse_pem, "The private key itself, in PEM, instead of a file.", is_sensitive=True
+    )
+    certificate_chain: str | None = setting(
+        "ssl.keystore.certificate.chain",
+        None,
+        _parse_certificates,
+        "The certificate for `ssl.keystore.key`, and those of its issuers, in PEM.",
+    )
+    key_password: str | None = setting(
+        "ssl.key.password", None, parse_text, "The password of the private key, if it is encrypted.", is_sensitive=True
+    )
+    trust_store_type: str = setting(
+        "ssl.truststore.type", "PEM", _parse_store_type, "The format of the trust store: PEM."
+    )
+    trust_store_location: str | None = setting(
+        "ssl.truststore.location",
+        None,
+        _parse_location,
+        "The PEM file with the certificates of the authorities (CAs) that clients' certificates must come from.",
+    )
+    trusted_certificates: str | None = setting(
+        "ssl.truststore.certificates",
+        None,
+        _parse_certificates,
+        "These certificates themselves, in PEM, instead of a file.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class TlsConfig:
     """How one listener speaks TLS."""
 
-    files: TlsFiles
-    client_auth: ssl.VerifyMode = ssl.CERT_NONE
-    versions: tuple[ssl.TLSVersion, ...] = tuple(_VERSIONS.values())
-    ciphers: str = ""  # OpenSSL's names; "": its default
-    may_change_subject: bool = False  # when certificates are exchanged while the node runs
-    may_lose_names: bool = False
+    files: TlsFiles = derived_from(TlsStoreConfig)
+    client_auth: ssl.VerifyMode = setting(
+        "ssl.client.auth",
+        "none",
+        _parse_client_auth,
+        "Whether clients show a certificate: none, requested (they may), or required.",
+        convert=lambda word: _CLIENT_AUTH[word],
+    )
+    versions: tuple[ssl.TLSVersion, ...] = setting(
+        "ssl.enabled.protocols",
+        tuple(_VERSIONS),
+        _parse_versions,
+        "The versions of TLS that clients may use: TLSv1.2, TLSv1.3, or both.",
+        convert=lambda names: tuple(_VERSIONS[name] for name in names),
+    )
+    ciphers: str = setting(
+        "ssl.cipher.suites",
+        "",
+        _parse_suites,
+        "The cipher suites for TLSv1.2, by Java's or OpenSSL's names. Default: safe ones.",
+    )
+    may_change_subject: bool = setting(
+        "ssl.allow.dn.changes",
+        False,
+        parse_bool,
+        "Whether a certificate that replaces another while the node runs may have another subject.",
+    )
+    may_lose_names: bool = setting(
+        "ssl.allow.san.changes",
+        False,
+        parse_bool,
+        "Whether such a certificate may lack some of the other names of the one before.",
+    )
 
     def open(self) -> Certificates:
         """Reads the certificates. :raises KafkaConfigurationError: they cannot be used; says what to do"""
@@ -204,30 +193,28 @@ class TlsConfig:
             context.set_ciphers(self.ciphers)
 
 
+KEYSTORE_LOCATION: Final = key_of(TlsStoreConfig, "key_store_location")
+KEYSTORE_KEY: Final = key_of(TlsStoreConfig, "key")
+CLIENT_AUTH: Final = key_of(TlsConfig, "client_auth")
+
+
 def tls_config(values: ConfigValues) -> TlsConfig:
     """The settings of one listener.
 
     :raises KafkaConfigurationError: there is no key, or no trust in clients' certificates; says what to set
     """
-    key_store = _sources(values, KEYSTORE_LOCATION, KEYSTORE_KEY, KEYSTORE_CHAIN)
-    trust_store = _sources(values, TRUSTSTORE_LOCATION, TRUSTSTORE_CERTIFICATES)
+    key_store = _sources(values, "key_store_location", "key", "certificate_chain")
+    trust_store = _sources(values, "trust_store_location", "trusted_certificates")
     if not key_store:
         raise KafkaConfigurationError(
             f"set {KEYSTORE_LOCATION.name} to a PEM file with the private key and the certificate of this node"
         )
-    client_auth = _CLIENT_AUTH[values[CLIENT_AUTH]]
-    if not trust_store and client_auth is not ssl.CERT_NONE:
+    config = build(TlsConfig, values, files=TlsFiles(key_store, trust_store, view(TlsStoreConfig, values).key_password))
+    if not trust_store and config.client_auth is not ssl.CERT_NONE:
         raise KafkaConfigurationError(
-            f"set {TRUSTSTORE_LOCATION.name} to a PEM file with the authorities (CAs) that issue clients' certificates"
+            "set ssl.truststore.location to a PEM file with the authorities (CAs) that issue clients' certificates"
         )
-    return TlsConfig(
-        TlsFiles(key_store, trust_store, values[KEY_PASSWORD]),
-        client_auth,
-        tuple(_VERSIONS[name] for name in values[ENABLED_PROTOCOLS]),
-        values[CIPHER_SUITES],
-        values[ALLOW_DN_CHANGES],
-        values[ALLOW_SAN_CHANGES],
-    )
+    return config
 
 
 class _SameHost:
@@ -245,21 +232,20 @@ class _SameHost:
             if new.subject != old.subject and not self._config.may_change_subject:
                 raise KafkaConfigurationError(
                     f"the new certificate is for {new.subject!r}, the old one for {old.subject!r}; if that is right, "
-                    f"set {ALLOW_DN_CHANGES.name}=true and restart"
+                    "set ssl.allow.dn.changes=true and restart"
                 )
             lost = {*old.dns, *old.ips, *old.uris} - {*new.dns, *new.ips, *new.uris}
             if lost and not self._config.may_lose_names:
                 raise KafkaConfigurationError(
                     f"the new certificate lacks the name {min(lost)}; if that is right, set "
-                    f"{ALLOW_SAN_CHANGES.name}=true and restart"
+                    "ssl.allow.san.changes=true and restart"
                 )
         self._names = new
 
 
-def _sources(
-    values: ConfigValues, location: NodeConfigKey[str | None], *inline: NodeConfigKey[str | None]
-) -> tuple[Source, ...]:
-    """One file, or all the texts."""
+def _sources(values: ConfigValues, *field_names: str) -> tuple[Source, ...]:
+    """The file in the first of these fields of `TlsStoreConfig`, or the PEM texts in all the others."""
+    location, *inline = (key_of(TlsStoreConfig, name) for name in field_names)
     path, texts = values[location], [values[key] for key in inline]
     if path is None:
         if any(texts) and not all(texts):

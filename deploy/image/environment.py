@@ -22,7 +22,8 @@ from typing import Final, NamedTuple
 
 from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP
 from ...cluster.settings.node_config import parse_properties
-from ...cluster.settings.node_network_keys import NODE_NETWORK_KEYS, SOCKET_DIR
+from ...cluster.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
+from ...cluster.settings.setting import keys_of
 from ...cluster.settings.unknown_keys import belongs_to_other_role
 from ...controller.config import QUORUM_ID, VOTERS
 from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
@@ -42,7 +43,7 @@ _CONTROLLER_PORT: Final = 9292
 HTTP_PORT: Final = 9404
 _ROLES: Final = "broker,controller"
 _LOOPBACK_VOTER: Final = re.compile(r"[0-9]+@(localhost|127\.[0-9.]+|\[::1\]):[0-9]+", re.ASCII)
-_OF_NODES: Final = frozenset(key.name for key in NODE_NETWORK_KEYS)
+_OF_NODES: Final = frozenset(key.name for key in keys_of(NodeNetworkConfig))
 
 _OF_JAVA: Final = re.compile(r"KAFKA_(VERSION|(.*_)?OPTS|JMX_.*|(TOOLS_)?LOG4J_.*)")
 _OF_SERVICES: Final = re.compile(r"KAFKA_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT_[0-9]+_(TCP|UDP).*)")

@@ -14,7 +14,7 @@ from fuzz.logins import tokens
 from fuzz.requests import UNIQUE, Requests, Words, valid_batches, versions
 from harness.kafka_client import KEYS, encode, encode_header, request
 from klamm.broker.kafka.table import APIS
-from klamm.broker.security.sasl.mechanisms import MECHANISMS
+from klamm.broker.security.sasl.config import MECHANISMS
 
 FRAMES_OF_EACH: Final = 6
 """Valid requests for each version of an API. Visits damage them in ever new ways."""

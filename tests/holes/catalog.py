@@ -20,7 +20,7 @@ def without_check(test: str, file: str, condition: str) -> Hole:
 
 
 _SCRAM: Final = "broker/security/sasl/scram.py"
-_SASL_KEYS: Final = "broker/security/sasl/keys.py"
+_SASL_CONFIG: Final = "broker/security/sasl/config.py"
 _SASL_CONNECTION: Final = "broker/kafka/sasl_connection.py"
 _PRODUCE: Final = "broker/kafka/handlers/produce.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
@@ -63,8 +63,8 @@ OF_APACHE_KAFKA: Final = (
         "member.decompress(data, left + 1)",
         "member.decompress(data)",
     ),
-    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_KEYS, " or found[1] not in _KNOWN_MODULES", ""),
-    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_KEYS, r'r"https://[^\s/@]+(/\S*)?"', '".*"'),
+    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_CONFIG, " or found[1] not in _KNOWN_MODULES", ""),
+    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_CONFIG, r'r"https://[^\s/@]+(/\S*)?"', '".*"'),
     Hole(
         "test_without_one_of_its_acls_a_resource_still_has_the_others",
         "cluster/image.py",

@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from ....cluster.settings.node_config import parse_int, parse_text
+from ....cluster.settings.setting import setting
 from .exchange import LoginError
 
 LENGTH_MAX: Final = 64 * 1024
@@ -23,14 +25,36 @@ ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", *_CUR
 Json = Mapping[str, Any]
 
 
+def _parse_audiences(text: str) -> tuple[str, ...]:
+    """An empty list would stand for all of them: tokens for every other program would be good here."""
+    audiences = tuple(part.strip() for part in text.split(",") if part.strip())
+    if not audiences:
+        raise ValueError("must name an audience; to accept tokens for any, remove this setting")
+    return audiences
+
+
 @dataclass(frozen=True, slots=True)
 class ClaimRules:
     """What a token must say, besides who it is for and until when."""
 
-    issuer: str | None = None
-    audiences: tuple[str, ...] = ()  # one of them must be in the token; empty: any
-    clock_skew_s: int = 30
-    subject_claim: str = "sub"
+    issuer: str | None = setting(
+        "sasl.oauthbearer.expected.issuer", None, parse_text, "The issuer (`iss`) that tokens must name."
+    )
+    audiences: tuple[str, ...] = setting(
+        "sasl.oauthbearer.expected.audience",
+        (),
+        _parse_audiences,
+        "The audiences (`aud`) of which tokens must name one, as a comma-separated list.",
+    )
+    clock_skew_s: int = setting(
+        "sasl.oauthbearer.clock.skew.seconds",
+        30,
+        parse_int(minimum=0, maximum=3600),
+        "How far the clocks of the broker and of the identity provider may be apart.",
+    )
+    subject_claim: str = setting(
+        "sasl.oauthbearer.sub.claim.name", "sub", parse_text, "The claim of a token that names the user."
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -144,7 +144,7 @@ def test_a_certificate_needs_no_name_if_the_client_logs_in(authority: Certificat
             assert response.error_code == ErrorCode.NONE
 
     rules = parse_principal_rules("RULE:^CN=ann$/ann/")
-    run(test, ListenerSecurity(tls_of(authority, ssl.CERT_REQUIRED), SaslConfig(), rules))
+    run(test, ListenerSecurity(tls_of(authority, ssl.CERT_REQUIRED), sasl=SaslConfig(), principal_rules=rules))
 
 
 def test_who_must_show_a_certificate_gets_nowhere_without_one(authority: CertificateAuthority) -> None:
@@ -185,7 +185,7 @@ def test_a_client_counts_once_while_its_handshake_becomes_a_login(authority: Cer
                 assert (await client.call("api_versions", 0)).error_code == ErrorCode.NONE
             await soon(lambda: not served.listener.limits.connections)
 
-    run(test, ListenerSecurity(tls_of(authority), SaslConfig()), unauthenticated_per_ip_max=1)
+    run(test, ListenerSecurity(tls_of(authority), sasl=SaslConfig()), unauthenticated_per_ip_max=1)
 
 
 def test_new_certificates_need_no_restart(

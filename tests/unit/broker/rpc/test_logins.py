@@ -224,9 +224,9 @@ def test_the_sdk_speaks_tls(tmp_path: Path) -> None:
 
     for name in ("1", "2"):
         (tmp_path / name).mkdir()
-    run(tmp_path / "1", ListenerSecurity(TlsConfig(files), SASL.sasl), with_password)
+    run(tmp_path / "1", ListenerSecurity(TlsConfig(files), sasl=SASL.sasl), with_password)
     rules = parse_principal_rules("RULE:CN=(.*)/$1/")
-    run(tmp_path / "2", ListenerSecurity(TlsConfig(files, ssl.CERT_REQUIRED), None, rules), with_certificate)
+    run(tmp_path / "2", ListenerSecurity(TlsConfig(files, ssl.CERT_REQUIRED), principal_rules=rules), with_certificate)
 
 
 def test_a_wrong_password_is_told_as_such(tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from harness.self_signed import self_signed
 from klamm.cluster.settings.node_config import Address, ConfigDefinition
-from klamm.cluster.settings.node_network_keys import NODE_NETWORK_KEYS, node_network, open_network_remarks
+from klamm.cluster.settings.node_network_keys import NodeNetworkConfig, node_network, open_network_remarks
+from klamm.cluster.settings.setting import keys_of
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.transport.node_identity import NodeRole
 from klamm.proto.transport.node_network import TCP, NodeNetwork
@@ -31,7 +32,9 @@ def network(folder: Path, key_store: bytes = KEY_STORE, trust: bytes = CA.certif
         f"{PREFIX}.truststore.location": f"{folder}/ca.pem",
         **{name.replace("_", "."): value for name, value in more.items()},
     }
-    values = ConfigDefinition(NODE_NETWORK_KEYS).resolve({name: value for name, value in lines.items() if value})
+    values = ConfigDefinition(keys_of(NodeNetworkConfig)).resolve(
+        {name: value for name, value in lines.items() if value}
+    )
     return node_network(values, NodeRole.BROKER, 1)
 
 
