@@ -12,6 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 ISSUER, AUDIENCE = "https://login.example.org", "kafka"
+_CURVES = {"ES256": ec.SECP256R1(), "ES384": ec.SECP384R1(), "ES512": ec.SECP521R1()}
+_HASHES = {"256": hashes.SHA256(), "384": hashes.SHA384(), "512": hashes.SHA512()}
 
 
 def encoded(data: bytes) -> str:
@@ -23,14 +25,14 @@ def _number(value: int) -> str:
 
 
 class IdentityProvider:
-    """Has one key: `algorithm` is RS256, PS256 or ES256."""
+    """Has one key: `algorithm` is RS, PS or ES, followed by 256, 384 or 512."""
 
     def __init__(self, algorithm: str = "RS256", key_id: str = "key-1") -> None:
         self.algorithm = algorithm
         self.key_id = key_id
         self._key: Any = (
-            ec.generate_private_key(ec.SECP256R1())
-            if algorithm == "ES256"
+            ec.generate_private_key(_CURVES[algorithm])
+            if algorithm in _CURVES
             else rsa.generate_private_key(public_exponent=65537, key_size=2048)
         )
 
@@ -39,8 +41,8 @@ class IdentityProvider:
         """The document (JWKS) that brokers read."""
         numbers = self._key.public_key().public_numbers()
         key = {"kid": self.key_id, "use": "sig"}
-        if self.algorithm == "ES256":
-            key |= {"kty": "EC", "crv": "P-256", "x": _number(numbers.x), "y": _number(numbers.y)}
+        if self.algorithm in _CURVES:
+            key |= {"kty": "EC", "crv": f"P-{self._key.key_size}", "x": _number(numbers.x), "y": _number(numbers.y)}
         else:
             key |= {"kty": "RSA", "n": _number(numbers.n), "e": _number(numbers.e)}
         return json.dumps({"keys": [key]}).encode()
@@ -55,13 +57,14 @@ class IdentityProvider:
         return f"{signed}.{encoded(self._signature(signed.encode()))}"
 
     def _signature(self, data: bytes) -> bytes:
-        if self.algorithm == "ES256":
-            halves = decode_dss_signature(self._key.sign(data, ec.ECDSA(hashes.SHA256())))
-            return b"".join(half.to_bytes(32, "big") for half in halves)
+        digest = _HASHES[self.algorithm[2:]]
+        if isinstance(self._key, ec.EllipticCurvePrivateKey):
+            halves = decode_dss_signature(self._key.sign(data, ec.ECDSA(digest)))
+            return b"".join(half.to_bytes((self._key.key_size + 7) // 8, "big") for half in halves)
         filling: Any = padding.PKCS1v15()
-        if self.algorithm == "PS256":
-            filling = padding.PSS(padding.MGF1(hashes.SHA256()), 32)
-        signature: bytes = self._key.sign(data, filling, hashes.SHA256())
+        if self.algorithm.startswith("PS"):
+            filling = padding.PSS(padding.MGF1(digest), digest.digest_size)
+        signature: bytes = self._key.sign(data, filling, digest)
         return signature
 
 

@@ -33,6 +33,7 @@ TESTS: Final = (
     "tests/unit/client/network",
     "tests/unit/client/produce",
     "tests/unit/broker/rpc",
+    "tests/unit/broker/security/sasl/test_oauth_bearer.py",
     "tests/unit/broker/groups/modern/test_topic_regex.py",
     "tests/unit/cluster/process/test_standard_services.py",
     "tests/contract/test_both_doors.py",  # a cluster of three brokers

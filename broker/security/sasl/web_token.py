@@ -1,6 +1,6 @@
 """Checks signed JSON web tokens (RFC 7519), and nothing else that the standards allow, such as shared secrets.
 
-Pure, except that the signature is checked by the package `cryptography`, which is imported when the first token comes.
+Pure, except that PyJWT checks the signature. It is imported for the first token, so that other starts stay fast.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .exchange import LoginError
 
 LENGTH_MAX: Final = 64 * 1024
 _CURVES: Final = {"ES256": ("P-256", 32), "ES384": ("P-384", 48), "ES512": ("P-521", 66)}
-_HASHES: Final = {"256": "SHA256", "384": "SHA384", "512": "SHA512"}
+"""For each algorithm, its curve and the bytes of one coordinate."""
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", *_CURVES)
 """Signatures by a private key. "none" and those by a password (HS256 ...) are never accepted."""
 
@@ -107,36 +107,30 @@ def check_claims(claims: Json, rules: ClaimRules, now_s: float) -> tuple[str, fl
 
 def has_signature_of(key: Json, token: SignedToken) -> bool:
     """True if the owner of this public key (RFC 7517) has signed the token."""
-    from cryptography.exceptions import InvalidSignature
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-    from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
+    import jwt
 
     algorithm = token.algorithm
     if key.get("use", "sig") != "sig" or key.get("alg", algorithm) != algorithm:
         return False
-    digest: Any = getattr(hashes, _HASHES[algorithm[2:]])()
     try:
-        if algorithm in _CURVES:
-            curve, size = _CURVES[algorithm]
-            if key.get("kty") != "EC" or key.get("crv") != curve or len(token.signature) != 2 * size:
-                return False
-            kind: Any = {"P-256": ec.SECP256R1, "P-384": ec.SECP384R1, "P-521": ec.SECP521R1}[curve]
-            point = ec.EllipticCurvePublicNumbers(_number(key["x"]), _number(key["y"]), kind()).public_key()
-            halves = (int.from_bytes(token.signature[:size], "big"), int.from_bytes(token.signature[size:], "big"))
-            point.verify(encode_dss_signature(*halves), token.signed, ec.ECDSA(digest))
-            return True
-        if key.get("kty") != "RSA":
-            return False
-        filling: Any = padding.PKCS1v15()
-        if algorithm.startswith("PS"):
-            filling = padding.PSS(padding.MGF1(digest), digest.digest_size)
-        rsa.RSAPublicNumbers(_number(key["e"]), _number(key["n"])).public_key().verify(
-            token.signature, token.signed, filling, digest
-        )
-    except (InvalidSignature, KeyError, ValueError, LoginError):
+        public = jwt.PyJWK(_public_members(key, algorithm), algorithm)
+        return bool(public.Algorithm.verify(token.signed, public.key, token.signature))
+    except (jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError):
         return False
-    return True
+
+
+def _public_members(key: Json, algorithm: str) -> dict[str, Any]:
+    """The key as PyJWT needs it. :raises ValueError: its curve is not that of the algorithm"""
+    from jwt.utils import base64url_decode, base64url_encode
+
+    if algorithm not in _CURVES:
+        return {name: key[name] for name in ("kty", "n", "e")}
+    curve, size = _CURVES[algorithm]
+    if key["crv"] != curve:
+        raise ValueError(f"{algorithm} needs the curve {curve}")
+    # PyJWT refuses coordinates that lack their leading zeros, but some identity providers publish them like that.
+    point = {name: int.from_bytes(base64url_decode(key[name])).to_bytes(size) for name in ("x", "y")}
+    return {"kty": key["kty"], "crv": curve, **{name: base64url_encode(data).decode() for name, data in point.items()}}
 
 
 def _time(claims: Json, name: str) -> float:
@@ -144,12 +138,6 @@ def _time(claims: Json, name: str) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value < 2**53:
         raise LoginError(f"the token has no valid time in {name}")
     return float(value)
-
-
-def _number(text: object) -> int:
-    if not isinstance(text, str):
-        raise ValueError("a key without numbers")
-    return int.from_bytes(_bytes(text), "big")
 
 
 def _bytes(text: str) -> bytes:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import hmac
 import json
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -16,7 +19,7 @@ from klamm.broker.security.sasl import key_set
 from klamm.broker.security.sasl.exchange import Login, LoginError
 from klamm.broker.security.sasl.key_set import KeySet
 from klamm.broker.security.sasl.oauth_bearer import OAuthBearerExchange
-from klamm.broker.security.sasl.web_token import ClaimRules
+from klamm.broker.security.sasl.web_token import ALGORITHMS, ClaimRules
 
 RULES = ClaimRules(ISSUER, (AUDIENCE,))
 PROVIDER = IdentityProvider()
@@ -42,7 +45,7 @@ def refused(reason: str, token: str, **options: Any) -> None:
         asyncio.run(log_in(token, **options))
 
 
-@pytest.mark.parametrize("algorithm", ["RS256", "PS256", "ES256"])
+@pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_a_signed_token_logs_its_user_in_until_it_expires(algorithm: str) -> None:
     provider = IdentityProvider(algorithm)
     login = asyncio.run(log_in(provider.token(), keys_of(provider), user="ann"))
@@ -82,6 +85,55 @@ def test_a_token_without_a_private_key_behind_it_is_refused() -> None:
     refused("not signed by a key of the issuer", f"{head}.{body}.AAAA")
     refused("not a signed JSON web token", body)
     refused("which is not accepted", PROVIDER.token(header={"crit": ["exp"]}))
+
+
+def with_changed_key(provider: IdentityProvider, **members: Any) -> KeySet:
+    (key,) = json.loads(provider.key_set)["keys"]
+    return KeySet("https://x", 3600, lambda _: json.dumps({"keys": [key | members]}).encode())
+
+
+@pytest.mark.parametrize(
+    ("algorithm", "members"),
+    [
+        ("RS256", {"use": "enc"}),
+        ("RS256", {"alg": "PS256"}),
+        ("RS256", {"kty": "oct", "k": "AAAA"}),
+        ("RS256", {"n": 5}),
+        ("RS256", {"n": ""}),
+        ("RS256", {"e": "AA"}),
+        ("PS256", {"n": "_w", "e": "Aw"}),
+        ("ES256", {"kty": "RSA"}),
+        ("ES256", {"crv": "P-384"}),
+        ("ES256", {"x": None}),
+        ("ES256", {"x": "AQ"}),
+        ("ES256", {"x": "_" * 100}),
+    ],
+    ids=str,
+)
+def test_a_key_that_is_invalid_or_for_another_purpose_accepts_nobody(algorithm: str, members: dict[str, Any]) -> None:
+    provider = IdentityProvider(algorithm) if algorithm != PROVIDER.algorithm else PROVIDER
+    refused("not signed by a key", provider.token(), keys=with_changed_key(provider, **members))
+
+
+def test_the_curve_of_a_key_must_be_that_of_the_algorithm() -> None:
+    provider = IdentityProvider("ES384")
+    keys = with_changed_key(provider)
+    provider.algorithm = "ES256"
+    refused("not signed by a key", provider.token(), keys=keys)
+
+
+@pytest.mark.parametrize("size", [65, 67])
+def test_a_coordinate_may_have_fewer_or_more_leading_zeros_than_rfc_7518_asks_for(size: int) -> None:
+    number = 2**520
+    while number >= 2**520:  # every second key of P-521 has a coordinate that fits into 65 bytes
+        provider = IdentityProvider("ES512")
+        number = int.from_bytes(base64.urlsafe_b64decode(json.loads(provider.key_set)["keys"][0]["x"] + "=="))
+    assert asyncio.run(log_in(provider.token(), with_changed_key(provider, x=encoded(number.to_bytes(size)))))
+
+
+def test_a_broker_starts_without_the_packages_that_check_signatures() -> None:
+    program = "import sys, klamm.broker.server; assert not {'jwt', 'cryptography'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_nobody_is_taken_for_somebody_else() -> None:
