@@ -32,9 +32,13 @@ class TransactionRequest(_message.Message):
     number: _builtins.int
     """the response has the same"""
     @_builtins.property
-    def check(self) -> Global___CheckPartitionsRequest: ...
+    def check(self) -> Global___CheckPartitionsRequest:
+        """to the coordinator of the transactional id"""
+
     @_builtins.property
-    def markers(self) -> Global___WriteMarkersRequest: ...
+    def markers(self) -> Global___WriteMarkersRequest:
+        """to the leader of every partition in the request"""
+
     @_builtins.property
     def added(self) -> Global___AddedPartitions:
         """has no response, and the number 0"""
@@ -169,28 +173,6 @@ class CheckPartitionsRequest(_message.Message):
 Global___CheckPartitionsRequest: _TypeAlias = CheckPartitionsRequest  # noqa: Y015
 
 @_typing.final
-class CheckPartitionsResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    ERROR_CODES_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def error_codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """one for each partition of the request"""
-
-    def __init__(
-        self,
-        *,
-        error_codes: _abc.Iterable[_builtins.int] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_codes", b"error_codes"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___CheckPartitionsResponse: _TypeAlias = CheckPartitionsResponse  # noqa: Y015
-
-@_typing.final
 class MarkedPartition(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -286,25 +268,3 @@ class WriteMarkersRequest(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WriteMarkersRequest: _TypeAlias = WriteMarkersRequest  # noqa: Y015
-
-@_typing.final
-class WriteMarkersResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    ERROR_CODES_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def error_codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """one for each partition of each transaction, in the order of the request"""
-
-    def __init__(
-        self,
-        *,
-        error_codes: _abc.Iterable[_builtins.int] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_codes", b"error_codes"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___WriteMarkersResponse: _TypeAlias = WriteMarkersResponse  # noqa: Y015

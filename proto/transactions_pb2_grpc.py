@@ -14,16 +14,6 @@ class TransactionsStub(object):
         Args:
             channel: A grpc.Channel.
         """
-        self.CheckPartitions = channel.unary_unary(
-                '/klamm.v1.Transactions/CheckPartitions',
-                request_serializer=klamm_dot_proto_dot_transactions__pb2.CheckPartitionsRequest.SerializeToString,
-                response_deserializer=klamm_dot_proto_dot_transactions__pb2.CheckPartitionsResponse.FromString,
-                )
-        self.WriteMarkers = channel.unary_unary(
-                '/klamm.v1.Transactions/WriteMarkers',
-                request_serializer=klamm_dot_proto_dot_transactions__pb2.WriteMarkersRequest.SerializeToString,
-                response_deserializer=klamm_dot_proto_dot_transactions__pb2.WriteMarkersResponse.FromString,
-                )
         self.Converse = channel.stream_stream(
                 '/klamm.v1.Transactions/Converse',
                 request_serializer=klamm_dot_proto_dot_transactions__pb2.TransactionRequest.SerializeToString,
@@ -34,23 +24,9 @@ class TransactionsStub(object):
 class TransactionsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
-    def CheckPartitions(self, request, context):
-        """To the coordinator of the transactional id.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def WriteMarkers(self, request, context):
-        """To the leader of every partition in the request.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def Converse(self, request_iterator, context):
-        """Both of them over one stream, where each costs half as much processor time and arrives sooner than as a call of its
-        own. Requests are served at the same time, and answered in any order.
+        """One stream for all requests of a broker: on it each costs half as much processor time as a call, and arrives sooner.
+        Requests are served at the same time, and answered in any order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -59,16 +35,6 @@ class TransactionsServicer(object):
 
 def add_TransactionsServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'CheckPartitions': grpc.unary_unary_rpc_method_handler(
-                    servicer.CheckPartitions,
-                    request_deserializer=klamm_dot_proto_dot_transactions__pb2.CheckPartitionsRequest.FromString,
-                    response_serializer=klamm_dot_proto_dot_transactions__pb2.CheckPartitionsResponse.SerializeToString,
-            ),
-            'WriteMarkers': grpc.unary_unary_rpc_method_handler(
-                    servicer.WriteMarkers,
-                    request_deserializer=klamm_dot_proto_dot_transactions__pb2.WriteMarkersRequest.FromString,
-                    response_serializer=klamm_dot_proto_dot_transactions__pb2.WriteMarkersResponse.SerializeToString,
-            ),
             'Converse': grpc.stream_stream_rpc_method_handler(
                     servicer.Converse,
                     request_deserializer=klamm_dot_proto_dot_transactions__pb2.TransactionRequest.FromString,
@@ -83,40 +49,6 @@ def add_TransactionsServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Transactions(object):
     """Missing associated documentation comment in .proto file."""
-
-    @staticmethod
-    def CheckPartitions(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Transactions/CheckPartitions',
-            klamm_dot_proto_dot_transactions__pb2.CheckPartitionsRequest.SerializeToString,
-            klamm_dot_proto_dot_transactions__pb2.CheckPartitionsResponse.FromString,
-            options, channel_credentials,
-            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
-
-    @staticmethod
-    def WriteMarkers(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Transactions/WriteMarkers',
-            klamm_dot_proto_dot_transactions__pb2.WriteMarkersRequest.SerializeToString,
-            klamm_dot_proto_dot_transactions__pb2.WriteMarkersResponse.FromString,
-            options, channel_credentials,
-            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 
     @staticmethod
     def Converse(request_iterator,

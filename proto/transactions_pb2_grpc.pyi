@@ -33,52 +33,28 @@ class TransactionsStub:
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> TransactionsAsyncStub: ...
-    CheckPartitions: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.CheckPartitionsRequest, _transactions_pb2.CheckPartitionsResponse]
-    """To the coordinator of the transactional id."""
-    WriteMarkers: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.WriteMarkersRequest, _transactions_pb2.WriteMarkersResponse]
-    """To the leader of every partition in the request."""
     Converse: _grpc.StreamStreamMultiCallable[_transactions_pb2.TransactionRequest, _transactions_pb2.TransactionResponse]
-    """Both of them over one stream, where each costs half as much processor time and arrives sooner than as a call of its
-    own. Requests are served at the same time, and answered in any order.
+    """One stream for all requests of a broker: on it each costs half as much processor time as a call, and arrives sooner.
+    Requests are served at the same time, and answered in any order.
     """
 
 @_typing.type_check_only
 class TransactionsAsyncStub(TransactionsStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
-    CheckPartitions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.CheckPartitionsRequest, _transactions_pb2.CheckPartitionsResponse]  # type: ignore[assignment]
-    """To the coordinator of the transactional id."""
-    WriteMarkers: _aio.UnaryUnaryMultiCallable[_transactions_pb2.WriteMarkersRequest, _transactions_pb2.WriteMarkersResponse]  # type: ignore[assignment]
-    """To the leader of every partition in the request."""
     Converse: _aio.StreamStreamMultiCallable[_transactions_pb2.TransactionRequest, _transactions_pb2.TransactionResponse]  # type: ignore[assignment]
-    """Both of them over one stream, where each costs half as much processor time and arrives sooner than as a call of its
-    own. Requests are served at the same time, and answered in any order.
+    """One stream for all requests of a broker: on it each costs half as much processor time as a call, and arrives sooner.
+    Requests are served at the same time, and answered in any order.
     """
 
 class TransactionsServicer(metaclass=_abc_1.ABCMeta):
-    @_abc_1.abstractmethod
-    def CheckPartitions(
-        self,
-        request: _transactions_pb2.CheckPartitionsRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_transactions_pb2.CheckPartitionsResponse, _abc.Awaitable[_transactions_pb2.CheckPartitionsResponse]]:
-        """To the coordinator of the transactional id."""
-
-    @_abc_1.abstractmethod
-    def WriteMarkers(
-        self,
-        request: _transactions_pb2.WriteMarkersRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_transactions_pb2.WriteMarkersResponse, _abc.Awaitable[_transactions_pb2.WriteMarkersResponse]]:
-        """To the leader of every partition in the request."""
-
     @_abc_1.abstractmethod
     def Converse(
         self,
         request_iterator: _MaybeAsyncIterator[_transactions_pb2.TransactionRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_transactions_pb2.TransactionResponse], _abc.AsyncIterator[_transactions_pb2.TransactionResponse]]:
-        """Both of them over one stream, where each costs half as much processor time and arrives sooner than as a call of its
-        own. Requests are served at the same time, and answered in any order.
+        """One stream for all requests of a broker: on it each costs half as much processor time as a call, and arrives sooner.
+        Requests are served at the same time, and answered in any order.
         """
 
 def add_TransactionsServicer_to_server(servicer: TransactionsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

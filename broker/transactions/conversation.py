@@ -27,20 +27,6 @@ UNDER_WAY_MAX: Final = 1_000
 """While this many requests of one stream are being served, it is not read, and gRPC holds its sender back."""
 
 
-class NotServedError(NetworkError):
-    """The other broker is older, and has only a call for each kind of request."""
-
-
-class UnheardError(NetworkError):
-    """The stream ended before any response, and the other broker may be an older one.
-
-    If a stream ends while a request is written, gRPC forgets the status that the other end gave (grpc/grpc#36066).
-    """
-
-
-_ERRORS: Final = {grpc.StatusCode.UNIMPLEMENTED: NotServedError, grpc.StatusCode.INTERNAL: UnheardError}
-
-
 class Conversation:
     """The end of the broker that asks. Lives on one event loop; once it `has_ended`, open another."""
 
@@ -98,16 +84,14 @@ class Conversation:
             logger.debug("transaction_request_unsent error=%s", error)
 
     async def _read(self) -> None:
-        failure, heard = NetworkError("the stream was closed"), False
+        failure = NetworkError("the stream was closed")
         try:
             while isinstance(response := await self._call.read(), TransactionResponse):
-                heard = True
                 result = self._waiting.get(response.number)
                 if result is not None and not result.done():
                     result.set_result(response)
         except grpc.aio.AioRpcError as error:
-            kind = NetworkError if heard else _ERRORS.get(error.code(), NetworkError)
-            failure = kind(f"{error.code().name}: {error.details()}")
+            failure = NetworkError(f"{error.code().name}: {error.details()}")
         finally:
             self._end(failure)
 

@@ -1,14 +1,14 @@
 """The other brokers, as far as transactions need them: one connection to each, opened when it is first used.
 
-Requests go over one stream (`conversation.py`). Brokers of older versions get a call for each.
+Requests go over one stream (`conversation.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 import grpc
 import grpc.aio
@@ -16,7 +16,7 @@ import grpc.aio
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import TopicPartitionReference
 from ...proto.errors import ErrorCode, NetworkError
-from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch
+from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.transactions_pb2 import (
     AddedPartitions,
     CheckPartitionsRequest,
@@ -29,7 +29,7 @@ from ...proto.transactions_pb2_grpc import TransactionsStub
 from ...proto.transport.channels import transaction_channel
 from ...proto.transport.node_network import TCP, NodeNetwork
 from ..replication.transactions.membership import AddedPartition, MembershipQuestion
-from .conversation import Conversation, NotServedError, UnheardError
+from .conversation import Conversation
 from .marker_writer import EndedTransaction
 from .requests import TransactionPartition
 
@@ -65,7 +65,6 @@ class _Link:
     channel: grpc.aio.Channel
     stub: TransactionsAsyncStub
     conversation: Conversation | None = None
-    old_epoch: BrokerEpoch | None = None  # in this epoch the broker is of an older version, which serves no stream
 
     async def close(self, reason: str) -> None:
         if self.conversation is not None:
@@ -115,23 +114,13 @@ class GrpcPeers:
 
     async def _ask(self, broker_id: BrokerId, request: TransactionRequest, timeout_ms: int) -> Iterable[int]:
         """The error codes in the response. :raises NetworkError: there is none, or the request was refused."""
-        link, epoch = self._link(broker_id), self._image().brokers[broker_id].broker_epoch
-        if link.old_epoch != epoch:
-            if link.conversation is None or link.conversation.has_ended:
-                link.conversation = Conversation(link.stub.Converse())
-            try:
-                response = await link.conversation.ask(request, timeout_ms)
-            except NotServedError:
-                link.old_epoch = epoch
-            except UnheardError:
-                pass  # a call has a status of its own
-            else:
-                if response.problem:
-                    raise NetworkError(response.problem)
-                return response.error_codes
-        if request.HasField("check"):
-            return await _response(link.stub.CheckPartitions(request.check, timeout=timeout_ms / 1000))
-        return await _response(link.stub.WriteMarkers(request.markers, timeout=timeout_ms / 1000))
+        link = self._link(broker_id)
+        if link.conversation is None or link.conversation.has_ended:
+            link.conversation = Conversation(link.stub.Converse())
+        response = await link.conversation.ask(request, timeout_ms)
+        if response.problem:
+            raise NetworkError(response.problem)
+        return response.error_codes
 
     def _link(self, broker_id: BrokerId) -> _Link:
         broker = self._image().brokers.get(broker_id)
@@ -175,20 +164,6 @@ def _marked(partition: TransactionPartition, leader_epoch: LeaderEpoch | None = 
         topic_id=b"" if partition.topic_id is None else partition.topic_id.bytes,
         leader_epoch=leader_epoch,
     )
-
-
-async def _response(call: Awaitable[Any]) -> Iterable[int]:
-    try:
-        result = await call
-    except grpc.aio.AioRpcError as error:
-        raise NetworkError(f"{error.code().name}: {error.details()}") from error
-    except asyncio.CancelledError:
-        task = asyncio.current_task()
-        if task is not None and task.cancelling():
-            raise
-        raise NetworkError(_MOVED) from None
-    codes: Iterable[int] = result.error_codes
-    return codes
 
 
 def _errors(codes: Iterable[int], count: int) -> Sequence[ErrorCode]:

@@ -25,13 +25,11 @@ from ...proto.records.transaction_marker import TransactionMarker
 from ...proto.transactions_pb2 import (
     AddedPartitions,
     CheckPartitionsRequest,
-    CheckPartitionsResponse,
     MarkedPartition,
     TransactionEnd,
     TransactionRequest,
     TransactionResponse,
     WriteMarkersRequest,
-    WriteMarkersResponse,
 )
 from ..replication.transactions.membership import AddedPartition, MembershipQuestion
 from .conversation import ConversationServer
@@ -47,7 +45,7 @@ _EPOCH_MAX: Final = 2**15 - 1  # records hold producer epochs in 16 bits
 
 
 class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
-    """One instance serves all brokers. Older ones make a call for each request."""
+    """One instance serves all brokers."""
 
     def __init__(self, check_membership: CheckMembership, writer: MarkerWriter) -> None:
         self._check_membership = check_membership
@@ -58,18 +56,6 @@ class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
         self, request_iterator: object, context: Context
     ) -> None:
         await self._conversations.serve(context)
-
-    async def CheckPartitions(self, request: CheckPartitionsRequest, context: Context) -> CheckPartitionsResponse:
-        response = await self._check(request)
-        if response.problem:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, response.problem)
-        return CheckPartitionsResponse(error_codes=response.error_codes)
-
-    async def WriteMarkers(self, request: WriteMarkersRequest, context: Context) -> WriteMarkersResponse:
-        response = await self._write(request)
-        if response.problem:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, response.problem)
-        return WriteMarkersResponse(error_codes=response.error_codes)
 
     async def _response(self, request: TransactionRequest) -> TransactionResponse:
         content = request.WhichOneof("content")

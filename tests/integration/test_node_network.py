@@ -12,7 +12,7 @@ from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.controller_pb2_grpc import ControllerStub
 from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.transactions_pb2 import WriteMarkersRequest
+from klamm.proto.transactions_pb2 import TransactionRequest, WriteMarkersRequest
 from klamm.proto.transactions_pb2_grpc import TransactionsStub
 
 
@@ -29,7 +29,7 @@ def test_a_stranger_at_the_port_for_clients_cannot_follow_a_leader_or_end_transa
             next(follower)
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
         with pytest.raises(grpc.RpcError) as refused:
-            TransactionsStub(channel).WriteMarkers(WriteMarkersRequest())
+            next(TransactionsStub(channel).Converse(iter([TransactionRequest(markers=WriteMarkersRequest())])))
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 

@@ -83,17 +83,10 @@ def _error(partition: int) -> ErrorCode:
 
 
 class OlderServicer(TransactionsServicer):
-    """Has only a call for each kind of request."""
+    """Does not serve the stream."""
 
     async def Converse(self, request_iterator: object, context: Any) -> None:
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
-
-
-class MisheardServicer(OlderServicer):
-    """Its status was lost, as gRPC loses it if a request is being written when it comes."""
-
-    async def Converse(self, request_iterator: object, context: Any) -> None:
-        await context.abort(grpc.StatusCode.INTERNAL, "Internal error from Core")
 
 
 def peers(
@@ -135,15 +128,23 @@ def question(partitions: int = 3) -> MembershipQuestion:
     return MembershipQuestion("t", ProducerId(2**40), ProducerEpoch(4), wanted, True, topic_ids, LeaderEpoch(3))
 
 
-@pytest.mark.parametrize("servicer", [TransactionsServicer, OlderServicer, MisheardServicer])
-def test_a_question_and_its_answer_arrive_as_they_were(servicer: type[TransactionsServicer]) -> None:
+def test_a_question_and_its_answer_arrive_as_they_were() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         for _ in range(2):
             errors = await client.check_partitions(PEER, question(), 10_000)
             assert errors == [ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NONE]
         assert broker.questions == [question()] * 2
 
-    peers(test, servicer)
+    peers(test)
+
+
+def test_a_broker_without_the_stream_is_a_network_error_so_that_requests_are_repeated() -> None:
+    async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
+        with pytest.raises(NetworkError):
+            await client.check_partitions(PEER, question(), 10_000)
+        assert broker.questions == []
+
+    peers(test, OlderServicer)
 
 
 def test_a_request_does_not_wait_for_the_one_before_it() -> None:
@@ -177,10 +178,7 @@ def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
     peers(test)
 
 
-@pytest.mark.parametrize("servicer", [TransactionsServicer, OlderServicer, MisheardServicer])
-def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinator(
-    servicer: type[TransactionsServicer],
-) -> None:
+def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinator() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         topic_id, abort = uuid4(), MARKER._replace(commits=False, decision=0)
         errors = await client.write_markers(
@@ -198,7 +196,7 @@ def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinat
             (9, abort, 0, 0),
         ]
 
-    peers(test, servicer)
+    peers(test)
 
 
 def test_leaders_are_told_of_partitions_over_a_stream_that_is_open() -> None:

@@ -106,7 +106,7 @@ def test_who_is_no_broker_of_this_cluster_may_do_nothing_of_a_brokers() -> None:
     for uris in ((), ("klamm://stock/broker/3",), ("klamm://orders/controller/3",)):
         for method, message in messages(3):
             assert "only a broker of this cluster may do this" in (refusal(method, message, *uris) or "")
-        assert refusal("Transactions/WriteMarkers", transactions_pb2.WriteMarkersRequest(), *uris)
+        assert refusal("Transactions/Converse", transactions_pb2.TransactionRequest(), *uris)
 
 
 def test_brokers_pass_on_the_commands_of_users_and_none_of_controllers() -> None:
