@@ -71,7 +71,7 @@ from .rpc.logins import GrpcLogins
 from .rpc.service import BrokerService
 from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
-from .transactions.services import TransactionServices
+from .transactions.subsystem import TransactionSubsystem
 from .workers.processes import Workers
 from .workers.readiness import why_workers_are_missing
 
@@ -375,7 +375,7 @@ class BrokerServer:
             grace_ms=config.stall_grace_ms,
         )
         self._log_manager.disk.on_change = self._lifecycle.disk_changed
-        self._transactions = TransactionServices(
+        self._transactions = TransactionSubsystem(
             config.node_id, lambda: self._metadata.image, self._clock, config.network
         )
         self._replica_manager = ReplicaManager(
@@ -393,7 +393,7 @@ class BrokerServer:
             on_fatal=self._fail,
             in_touch=lambda: self._lifecycle.is_in_touch,
             full_brokers=lambda: self._lifecycle.full_brokers,
-            membership=self._transactions.membership,
+            verifier=self._transactions.verifier,
             transport=GrpcReplicaTransport(config.network),
         )
         self._metadata = MetadataFollower(
@@ -488,7 +488,7 @@ class BrokerServer:
             groups=self._groups,
             transactions=self._transactions.coordinator,
             marker_writer=self._transactions.writer,
-            membership=self._transactions.membership,
+            verifier=self._transactions.verifier,
             authorizer=authorizer,
             quotas=quotas,
             fetch_sessions=fetch_sessions(config.fetch_sessions_max),

@@ -240,7 +240,7 @@ class Transactions:
     async def _send_reads(self, reads: TransactionalReads) -> None:
         try:
             offsets = reads.uncommitted()
-            member = reads.membership() if offsets else None
+            member = reads.group_metadata() if offsets else None
         except CommitFailedError as error:
             refusal = self.manager.give_up(error)
             raise refusal from refusal.__cause__

@@ -78,6 +78,6 @@ def worker_ids(node_id: int, count: int) -> tuple[BrokerId, ...]:
     return tuple(BrokerId(node_id + number * WORKER_ID_STEP) for number in range(1, count))
 
 
-def told_topic_id(data: bytes) -> TopicId | None:
+def optional_topic_id(data: bytes) -> TopicId | None:
     """The topic id in a message, where it has 16 bytes; None if the message has none."""
     return UUID(bytes=data) if len(data) == 16 else None

@@ -14,7 +14,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, LeaderEpoch, TopicPartition
 from ..replication.partition_request import EpochEndOffsetOutcome, ListOffsetOutcome, ProduceOutcome
 from ..replication.record_deletion import RecordDeletion, RecordDeletionOutcome
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 
 if TYPE_CHECKING:
     from ...cluster.security.access_rules import AccessRules

@@ -71,10 +71,10 @@ class ClientTransactions:
         error = self._error(Operation.WRITE, session.transactional_id)
         return error or await self._transactions.attend(session)
 
-    def heard(self, session: ProducerSession) -> None:
+    def record_heartbeat(self, session: ProducerSession) -> None:
         """Heartbeats of a client that has lost its right do not count. So the end of its stream aborts nothing."""
         if not self._error(Operation.WRITE, session.transactional_id):
-            self._transactions.heard(session)
+            self._transactions.record_heartbeat(session)
 
     async def add_partitions(self, request: AddPartitionsRequest) -> Sequence[ErrorCode]:
         """All partitions or none: with one that the client may not write to, the others are not attempted."""

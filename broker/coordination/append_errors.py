@@ -6,7 +6,7 @@ from typing import Final
 
 from ...proto.errors import ErrorCode
 
-_TOLD_TO_CLIENTS: Final = {
+_ERRORS_FOR_CLIENTS: Final = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -23,4 +23,4 @@ _TOLD_TO_CLIENTS: Final = {
 
 def error_of_append(error: ErrorCode) -> ErrorCode:
     """The answer to a client after the log has refused an append with `error`, as Kafka translates it."""
-    return _TOLD_TO_CLIENTS.get(error, error)
+    return _ERRORS_FOR_CLIENTS.get(error, error)

@@ -22,7 +22,7 @@ from ..replication.partition import Partition
 from ..replication.partition_request import ACKS_ALL, PartitionProduce, ProduceOutcome
 from ..replication.purgatory import WaitingProduce
 from ..replication.replica_manager import ReplicaManager
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 from .batches import Producer, batches_to_replay, decode_batch, encode_batch
 from .effects import StateRecord
 from .replay import LogRecord

@@ -73,7 +73,7 @@ class ShardContext:
 
 
 class Shard(ABC, Generic[M]):
-    """See the module. Lives on one event loop."""
+    """Keeps the state machines of one partition and carries out their effects. Lives on one event loop."""
 
     def __init__(self, log: StateLog, topic_id: TopicId, context: ShardContext) -> None:
         self.log = log
@@ -203,9 +203,9 @@ class Shard(ABC, Generic[M]):
             if error is ErrorCode.NONE and self.log.leads():
                 effects = machine.committed(effect.token, now_ms)
             else:
-                told = ErrorCode.NOT_LEADER_OR_FOLLOWER if error is ErrorCode.NONE else error
-                logger.info("state_append_failed partition=%s key=%s error=%s", self, entry.key, told.name)
-                effects = machine.failed(effect.token, told, now_ms)
+                failure = ErrorCode.NOT_LEADER_OR_FOLLOWER if error is ErrorCode.NONE else error
+                logger.info("state_append_failed partition=%s key=%s error=%s", self, entry.key, failure.name)
+                effects = machine.failed(effect.token, failure, now_ms)
             self.carry_out(entry, machine, effects)
 
         self.queue.now(Write(effect.records, appended, done))

@@ -13,7 +13,7 @@ from typing import Protocol
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 from .batches import Producer
 from .effects import StateRecord
 from .replay import LogRecord
@@ -36,7 +36,7 @@ class Appended:
 
 
 class StateLog(Protocol):
-    """See the module. `str()` names the partition."""
+    """One partition of a state topic, as its leader writes and reads it. `str()` names the partition."""
 
     @property
     def partition(self) -> int: ...
@@ -72,7 +72,7 @@ class StateLog(Protocol):
         """Makes sure that this partition belongs to the producer's open transaction. Else nobody would end it here.
 
         After NONE, batches of this producer and epoch may be appended until the transaction ends. The errors are those
-        of `MembershipChecker`, and NOT_LEADER_OR_FOLLOWER.
+        of `TransactionVerifier`, and NOT_LEADER_OR_FOLLOWER.
         """
 
     def append_marker(

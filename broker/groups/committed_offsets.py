@@ -62,7 +62,7 @@ class ExpiryRule:
 
 
 class CommittedOffsets:
-    """See the module."""
+    """The offsets of all groups of one shard: committed, appended, or waiting for a transaction."""
 
     def __init__(self) -> None:
         self._committed: dict[str, OffsetsOfGroup] = {}  # no empty inner mapping

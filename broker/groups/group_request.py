@@ -15,7 +15,7 @@ from typing import Final
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId
 from ..coordination.client_connection import ClientConnection
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 
 UNKNOWN_MEMBER_ID: Final = ""
 NO_GENERATION: Final = -1

@@ -72,8 +72,8 @@ class ShardOffsets:
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
             if error is not ErrorCode.NONE:
                 logger.info("commit_failed partition=%s group=%s error=%s", shard, request.group_id, error.name)
-            told = _error_of_commit(error)
-            result = OffsetCommitResult(tuple(told if one is ErrorCode.NONE else one for one in errors))
+            client_error = _error_of_commit(error)
+            result = OffsetCommitResult(tuple(client_error if one is ErrorCode.NONE else one for one in errors))
             shard.waiters.respond(ticket, result)
             if not in_log:
                 shard.maybe_forget(entry)
@@ -168,13 +168,13 @@ class ShardOffsets:
         else:
             asked = [TopicPartition(*each) for each in request.partitions]
         topic_id_of = self._shard.topic_id_of
-        told = [
+        fetched = [
             _undecided(each, topic_id_of) if each in undecided else _committed(each, offsets.get(each), topic_id_of)
             for each in asked
         ]
         if request.partitions is None:
-            told = [each for each in told if each.offset is not None or each.error is not ErrorCode.NONE]
-        return OffsetFetchResult(ErrorCode.NONE, tuple(told))
+            fetched = [each for each in fetched if each.offset is not None or each.error is not ErrorCode.NONE]
+        return OffsetFetchResult(ErrorCode.NONE, tuple(fetched))
 
 
 def _record_of(

@@ -48,7 +48,7 @@ class TransactionOffsets:
             )
             result = OffsetCommitResult((_error_of_join(error),) * len(offsets.offsets))
         knows_abortable = request.transaction.knows_abortable
-        return OffsetCommitResult(tuple(_told(each, knows_abortable) for each in result.errors))
+        return OffsetCommitResult(tuple(_error_for_client(each, knows_abortable) for each in result.errors))
 
     def _may_be_late(self, request: TransactionOffsetCommitRequest) -> bool:
         shard = self._shard
@@ -83,7 +83,7 @@ def _error_of_join(error: ErrorCode) -> ErrorCode:
     return error_of_append(error)
 
 
-def _told(error: ErrorCode, knows_abortable: bool) -> ErrorCode:
+def _error_for_client(error: ErrorCode, knows_abortable: bool) -> ErrorCode:
     """The error in words that the client knows."""
     if error is ErrorCode.INVALID_TXN_STATE and knows_abortable:
         return ErrorCode.TRANSACTION_ABORTABLE

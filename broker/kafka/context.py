@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from ...cluster.clock import Clock
     from ..groups.coordinator import GroupCoordinator
     from ..log.folder.manager import LogManager
-    from ..replication.transactions.membership import MembershipChecker
+    from ..replication.transactions.verification import TransactionVerifier
     from ..transactions.coordinator import TransactionCoordinator
     from ..transactions.marker_writer import MarkerWriter
 
@@ -57,7 +57,7 @@ class BrokerContext:
     groups: GroupCoordinator
     transactions: TransactionCoordinator
     marker_writer: MarkerWriter
-    membership: MembershipChecker
+    verifier: TransactionVerifier
     authorizer: Authorizer
     quotas: ClientQuotas
     fetch_sessions: FetchSessions = field(default_factory=lambda: fetch_sessions(1000))

@@ -31,10 +31,10 @@ from .purgatory import WaitingProduce
 from .slow_appends import Appended, QueueName, SlowAppends, Wait, queue_name
 from .transactions.guards import TransactionGuard, UnjoinedBatch
 from .transactions.joins import TransactionJoins
-from .transactions.membership import (
+from .transactions.verification import (
     AddedPartition,
-    MembershipChecker,
     ProducerTransaction,
+    TransactionVerifier,
     TransactionWriter,
     writer_of,
 )
@@ -52,11 +52,11 @@ _CONFIRMATION: Final = Offset(-1)
 class Appender:
     """Appends batches for all clients. One instance per broker, on one event loop. Appends never await: no locks."""
 
-    def __init__(self, partitions: Partitions, clock: Clock, membership: MembershipChecker | None = None) -> None:
-        """Without `membership`, batches of transactions are refused."""
+    def __init__(self, partitions: Partitions, clock: Clock, verifier: TransactionVerifier | None = None) -> None:
+        """Without `verifier`, batches of transactions are refused."""
         self._partitions = partitions
         self._clock = clock
-        self._joins = None if membership is None else TransactionJoins(membership)
+        self._joins = None if verifier is None else TransactionJoins(verifier)
         self._timer: DeadlineTimer[WaitingProduce] = DeadlineTimer(clock, WaitingProduce.time_out)
         self._slow_appends = SlowAppends(self, self._joins)
         self._workarounds = ClientWorkarounds()
@@ -248,7 +248,7 @@ class Appender:
         """Makes sure that a partition belongs to the producer's open transaction, so that a marker will end it there.
 
         Coordinators call this before they append batches of the transaction, which they may do until it ends. Returns
-        NONE, one of the errors of `MembershipChecker`, or why this broker does not lead in this epoch.
+        NONE, one of the errors of `TransactionVerifier`, or why this broker does not lead in this epoch.
         """
         topic, number = topic_partition
         found = self._partitions.leading(topic, topic_id, number, leader_epoch)

@@ -28,7 +28,7 @@ from .record_deletion import RecordDeletion, RecordDeletionOutcome, delete_recor
 from .streams.command_sender import Submit
 from .streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from .streams.transport import ReplicaTransport
-from .transactions.membership import MembershipChecker
+from .transactions.verification import TransactionVerifier
 
 logger = logging.getLogger(__name__)
 
@@ -61,13 +61,13 @@ class ReplicaManager:
         on_fatal: Callable[[Exception], None] | None = None,
         in_touch: Callable[[], bool] | None = None,
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
-        membership: MembershipChecker | None = None,
+        verifier: TransactionVerifier | None = None,
     ) -> None:
         """`submit` has the controllers carry out a command, and keeps its request id. REQUEST_TIMED_OUT means unknown.
 
         `in_touch` returns False while the controllers may have fenced this broker without its knowledge. If it is None,
         that is assumed never to happen. `full_brokers` returns the brokers whose disks are full. `on_fatal` is called
-        when an invariant is broken: the process must end. `membership` asks the coordinators of transactions; without
+        when an invariant is broken: the process must end. `verifier` asks the coordinators of transactions; without
         it, batches of transactions are refused.
         """
         config = config or ReplicaConfig()
@@ -90,7 +90,7 @@ class ReplicaManager:
             on_fatal=on_fatal or _log_fatal,
             full_brokers=full_brokers,
         )
-        self.appender: Final = Appender(self.partitions, clock, membership)
+        self.appender: Final = Appender(self.partitions, clock, verifier)
         self.reader: Final = Reader(self.partitions, clock, self.in_touch)
         self._offset_lookup = OffsetLookup()
 

@@ -26,7 +26,7 @@ from .transactions.guards import TransactionGuard, UnjoinedBatch, transaction_en
 if TYPE_CHECKING:
     from .leader_replica import LeaderReplica
     from .transactions.joins import TransactionJoins
-    from .transactions.membership import TransactionWriter
+    from .transactions.verification import TransactionWriter
 
 logger = logging.getLogger(__name__)
 

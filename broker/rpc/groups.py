@@ -21,7 +21,7 @@ from ...proto.identifiers import (
     Offset,
     ProducerEpoch,
     ProducerId,
-    told_topic_id,
+    optional_topic_id,
 )
 from ..groups.group_listing import ask_each
 from ..groups.group_request import (
@@ -38,7 +38,7 @@ from ..groups.group_request import (
     TransactionOffsetCommitRequest,
 )
 from ..groups.offsets_topic import OFFSETS_TOPIC
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 from .clients import ServedParts
 from .errors import Context, check_count
 from .group_descriptions import classic_group, consumer_group
@@ -68,7 +68,7 @@ def _offset_commit(request: broker_pb2.OffsetCommitRequest) -> OffsetCommitReque
                 offset=Offset(offset.offset),
                 leader_epoch=None if offset.leader_epoch < 0 else LeaderEpoch(offset.leader_epoch),
                 metadata=offset.metadata,
-                topic_id=told_topic_id(offset.topic_id),
+                topic_id=optional_topic_id(offset.topic_id),
             )
             for offset in request.offsets
         ),

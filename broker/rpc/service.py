@@ -24,7 +24,7 @@ from ...proto.identifiers import (
     LeaderEpoch,
     Offset,
     TopicPartition,
-    told_topic_id,
+    optional_topic_id,
 )
 from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header
 from ...proto.transport.login_metadata import STREAM_ACCEPTED
@@ -40,7 +40,7 @@ from ..replication.partition_request import (
     ProduceOutcome,
 )
 from ..replication.replica_manager import ReplicaManager
-from ..replication.transactions.membership import ProducerTransaction
+from ..replication.transactions.verification import ProducerTransaction
 from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
@@ -85,7 +85,7 @@ def _leader_epoch(number: int) -> LeaderEpoch | None:
 def _produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduce:
     return PartitionProduce(
         topic=partition.topic,
-        topic_id=told_topic_id(partition.topic_id),
+        topic_id=optional_topic_id(partition.topic_id),
         partition=partition.partition,
         current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
         records=partition.records,
@@ -274,7 +274,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             [
                 PartitionFetch(
                     topic=partition.topic,
-                    topic_id=told_topic_id(partition.topic_id),
+                    topic_id=optional_topic_id(partition.topic_id),
                     partition=partition.partition,
                     current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
                     fetch_offset=Offset(partition.fetch_offset),

@@ -94,9 +94,9 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         if first is None:
             return broker_pb2.ProducerSessionResponse()
         producer = ProducerIdAndEpoch(ProducerId(first.producer_id), ProducerEpoch(first.producer_epoch))
-        session = ProducerSession(first.transactional_id, producer, heard_ms=0)
+        session = ProducerSession(first.transactional_id, producer, last_heartbeat_ms=0)
         transactions = self._parts.seen_by(context).transactions
-        transactions.heard(session)
+        transactions.record_heartbeat(session)
         attending = asyncio.create_task(transactions.attend(session), name="producer-session")
         listening = asyncio.create_task(_listen(transactions, session, heartbeats), name="producer-session-reader")
         try:
@@ -195,7 +195,7 @@ async def _listen(
     """:raises LoginError: the client's login has ended"""
     try:
         async for _ in heartbeats:
-            transactions.heard(session)
+            transactions.record_heartbeat(session)
     except LoginError:
         session.forget_heartbeats()
         raise

@@ -23,7 +23,7 @@ from ..coordination.keys import fits, partition_of
 from ..coordination.shard import ShardState
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
-from ..replication.transactions.membership import MembershipQuestion
+from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
 from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
@@ -48,7 +48,7 @@ logger = logging.getLogger(__name__)
 _APPEND_TIMEOUT_MS: Final = 5_000
 _FEW_EPOCHS: Final = 3
 """With no more epochs than this left, a request may need a new producer id."""
-_TOLD_TO_LEADERS: Final = {
+_ERRORS_FOR_LEADERS: Final = {
     ErrorCode.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
     # The leader has the partition, so these are metadata that have not arrived here yet.
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -75,7 +75,7 @@ def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
 
 
 class TransactionCoordinator(Coordinator[TransactionShard]):
-    """See the module. `start` before the first metadata; the rest of its life is in `Coordinator`."""
+    """Serves all requests about transactional ids. Call `start` before the first metadata."""
 
     def __init__(
         self,
@@ -192,9 +192,9 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
                 shard.schedule(entry)
             raise
 
-    def heard(self, session: ProducerSession) -> None:
+    def record_heartbeat(self, session: ProducerSession) -> None:
         """A heartbeat has come on the stream."""
-        session.heard_ms = self._context.clock.monotonic_ms()
+        session.last_heartbeat_ms = self._context.clock.monotonic_ms()
 
     async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Response:
         """As `_ask`, with a new producer id at hand if the request may need one."""
@@ -223,7 +223,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         """An answer that rests on no new record is true at the moment of the request. A deposed coordinator, which has
         not heard of its successor, would otherwise fence a living producer, or take its commit for a repeated one.
 
-        `last_marker` is what a partition's leader tells: see `MembershipQuestion.coordinator_epoch`."""
+        `last_marker` is what a partition's leader tells: see `VerificationRequest.coordinator_epoch`."""
         transactional_id = request.transactional_id
         shard = self._shard_of(transactional_id)
         if isinstance(shard, ErrorCode):
@@ -304,8 +304,8 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         (error,) = await self.add_partitions(request)
         return error
 
-    async def check_membership(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
-        """Answers the leader of partitions, as `MembershipChecker` says.
+    async def verify_partitions(self, question: VerificationRequest) -> Sequence[ErrorCode]:
+        """Answers the leader of partitions, as `TransactionVerifier` says.
 
         Besides, NOT_COORDINATOR, COORDINATOR_NOT_AVAILABLE and COORDINATOR_LOAD_IN_PROGRESS: ask again, perhaps another
         broker.
@@ -323,7 +323,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
             client_version=EPOCH_BUMPS if question.adds else 1,
         )
         errors = await self.add_partitions(request, question.coordinator_epoch)
-        return [_TOLD_TO_LEADERS.get(error, error) for error in errors]
+        return [_ERRORS_FOR_LEADERS.get(error, error) for error in errors]
 
     # --- for operators ---
 

@@ -88,7 +88,7 @@ def _new_producer(request: InitProducerIdRequest, context: TransactionContext) -
     if producer_id is None:
         return Decision(None, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
     metadata = TransactionMetadata(producer_id, ProducerEpoch(0), request.timeout_ms, updated_ms=context.wall_ms())
-    return Decision(metadata, _told(metadata))
+    return Decision(metadata, _result_for(metadata))
 
 
 def _init_producer_id(
@@ -111,7 +111,7 @@ def _init_producer_id(
     new = TransactionMetadata(
         *producer, request.timeout_ms, updated_ms=context.wall_ms(), former=had, protocol=metadata.protocol
     )
-    return Decision(new, _told(new))
+    return Decision(new, _result_for(new))
 
 
 def _raised(metadata: TransactionMetadata, context: TransactionContext) -> ProducerIdAndEpoch | None:
@@ -122,7 +122,7 @@ def _raised(metadata: TransactionMetadata, context: TransactionContext) -> Produ
     return None if producer_id is None else ProducerIdAndEpoch(producer_id, ProducerEpoch(0))
 
 
-def _told(metadata: TransactionMetadata) -> ProducerResult:
+def _result_for(metadata: TransactionMetadata) -> ProducerResult:
     return ProducerResult(ErrorCode.NONE, *metadata.current)
 
 
@@ -200,13 +200,13 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
         ended = _ended(metadata, context, commits=request.commits, bumps=bumps, former=sender if bumps else None)
         if ended is None:
             return Decision(metadata, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
-        return Decision(ended, _told(ended))
+        return Decision(ended, _result_for(ended))
     if bumps and state.is_prepare:
         return Decision(metadata, None)
     if bumps or state is TransactionState.EMPTY or state.is_commit != request.commits:
         return Decision(metadata, ProducerResult(ErrorCode.INVALID_TXN_STATE))
     # With protocol 1, a repeated request cannot be told from one that ends a transaction without partitions.
-    return Decision(metadata, None if state.is_prepare else _told(metadata))
+    return Decision(metadata, None if state.is_prepare else _result_for(metadata))
 
 
 def _end_again(request: EndTransactionRequest, metadata: TransactionMetadata, context: TransactionContext) -> Decision:
@@ -215,7 +215,7 @@ def _end_again(request: EndTransactionRequest, metadata: TransactionMetadata, co
         error = ErrorCode.TRANSACTION_ABORTABLE if metadata.timed_out else ErrorCode.INVALID_TXN_STATE
         return Decision(metadata, ProducerResult(error))
     waits_for_id = metadata.state.is_prepare and metadata.current.producer_epoch >= context.epoch_max
-    return Decision(metadata, None if waits_for_id else _told(metadata))
+    return Decision(metadata, None if waits_for_id else _result_for(metadata))
 
 
 def abort(

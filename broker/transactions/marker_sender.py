@@ -32,7 +32,7 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.records.transaction_marker import TransactionMarker
-from ..replication.transactions.membership import AddedPartition
+from ..replication.transactions.verification import AddedPartition
 from .marker_writer import EndedTransaction, MarkerWriter
 from .peers import Peers
 from .requests import TransactionPartition
@@ -44,7 +44,7 @@ RESPONSE_TIMEOUT_MS: Final = 5_000
 """Longer than a leader waits for its replicas."""
 PAUSE_MS: Final = 20
 PAUSE_MS_MAX: Final = 500
-_TOLD_AFTER_ATTEMPTS: Final = 10
+_WARN_AFTER_ATTEMPTS: Final = 10
 """A partition that holds up its transaction for some seconds is logged."""
 
 
@@ -262,7 +262,7 @@ class LeaderMarkerSender:
             delivery.end(error)
             return False
         self._slow.add(partition)
-        if attempt.number == _TOLD_AFTER_ATTEMPTS:
+        if attempt.number == _WARN_AFTER_ATTEMPTS:
             _log_wait(marker, error)
         return _is_latest(attempt)
 

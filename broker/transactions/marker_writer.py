@@ -21,7 +21,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
-from ..replication.transactions.membership import AddedPartition
+from ..replication.transactions.verification import AddedPartition
 from .requests import TransactionPartition
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"

@@ -1,6 +1,6 @@
 """The other brokers, as far as transactions need them: one connection to each, opened when it is first used.
 
-Requests go over one stream (`conversation.py`).
+Requests go over one stream (`peer_stream.py`).
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from ...proto.transactions_pb2 import (
 from ...proto.transactions_pb2_grpc import TransactionsStub
 from ...proto.transport.channels import transaction_channel
 from ...proto.transport.node_network import TCP, NodeNetwork
-from ..replication.transactions.membership import AddedPartition, MembershipQuestion
-from .conversation import Conversation
+from ..replication.transactions.verification import AddedPartition, VerificationRequest
 from .marker_writer import EndedTransaction
+from .peer_stream import PeerStream
 from .requests import TransactionPartition
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class Peers(Protocol):
     """What one broker asks of another. An answer has one error for each partition, in the order of the request."""
 
     async def check_partitions(
-        self, broker_id: BrokerId, question: MembershipQuestion, timeout_ms: int
+        self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
         """Asks the coordinator. :raises NetworkError: nobody knows whether it has heard the question."""
 
@@ -64,11 +64,11 @@ class _Link:
     address: str
     channel: grpc.aio.Channel
     stub: TransactionsAsyncStub
-    conversation: Conversation | None = None
+    stream: PeerStream | None = None
 
     async def close(self, reason: str) -> None:
-        if self.conversation is not None:
-            await self.conversation.close(reason)
+        if self.stream is not None:
+            await self.stream.close(reason)
         await self.channel.close()
 
 
@@ -82,7 +82,7 @@ class GrpcPeers:
         self._closing: set[asyncio.Task[None]] = set()
 
     async def check_partitions(
-        self, broker_id: BrokerId, question: MembershipQuestion, timeout_ms: int
+        self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
         partitions = question.partitions
         request = CheckPartitionsRequest(
@@ -108,16 +108,16 @@ class GrpcPeers:
         self, broker_id: BrokerId, added: AddedPartition, partitions: Sequence[TransactionPartition]
     ) -> None:
         link = self._links.get(broker_id)
-        if link is not None and link.conversation is not None:
+        if link is not None and link.stream is not None:
             marked = [_marked(partition) for partition in partitions]
-            link.conversation.tell(TransactionRequest(added=AddedPartitions(**added._asdict(), partitions=marked)))
+            link.stream.tell(TransactionRequest(added=AddedPartitions(**added._asdict(), partitions=marked)))
 
     async def _ask(self, broker_id: BrokerId, request: TransactionRequest, timeout_ms: int) -> Iterable[int]:
         """The error codes in the response. :raises NetworkError: there is none, or the request was refused."""
         link = self._link(broker_id)
-        if link.conversation is None or link.conversation.has_ended:
-            link.conversation = Conversation(link.stub.Converse())
-        response = await link.conversation.ask(request, timeout_ms)
+        if link.stream is None or link.stream.has_ended:
+            link.stream = PeerStream(link.stub.Converse())
+        response = await link.stream.ask(request, timeout_ms)
         if response.problem:
             raise NetworkError(response.problem)
         return response.error_codes

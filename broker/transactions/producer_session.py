@@ -28,11 +28,11 @@ class ProducerSession:
 
     transactional_id: str
     producer: ProducerIdAndEpoch  # when the stream began
-    heard_ms: int  # the last heartbeat
+    last_heartbeat_ms: int  # the last heartbeat
 
     def forget_heartbeats(self) -> None:
         """For a stream that the broker ends by itself. That says nothing about the process, so it aborts nothing."""
-        self.heard_ms -= SILENCE_MS
+        self.last_heartbeat_ms -= SILENCE_MS
 
 
 class Liveness:
@@ -56,7 +56,7 @@ class Liveness:
     def disconnected(self, session: ProducerSession, now_ms: int) -> None:
         if session is self._session:
             self._session = None
-            self._broken_ms = now_ms if now_ms - session.heard_ms < SILENCE_MS else None
+            self._broken_ms = now_ms if now_ms - session.last_heartbeat_ms < SILENCE_MS else None
 
     def ends_ms(self, opened_ms: int, grace_ms: int) -> int | None:
         """When to abort a transaction that was opened at this time; None if the process is not known to be gone."""

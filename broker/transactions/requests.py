@@ -10,7 +10,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, ProducerEpoch, ProducerId, TopicId
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.client_connection import ClientConnection
-from ..replication.transactions.membership import AddedPartition
+from ..replication.transactions.verification import AddedPartition
 
 NO_PRODUCER_ID: Final = ProducerId(NONE_ID)
 NO_PRODUCER_EPOCH: Final = ProducerEpoch(NONE_ID)

@@ -19,7 +19,7 @@ from ...proto.identifiers import (
     ProducerEpoch,
     ProducerId,
     TopicPartition,
-    told_topic_id,
+    optional_topic_id,
 )
 from ...proto.records.transaction_marker import TransactionMarker
 from ...proto.transactions_pb2 import (
@@ -31,12 +31,12 @@ from ...proto.transactions_pb2 import (
     TransactionResponse,
     WriteMarkersRequest,
 )
-from ..replication.transactions.membership import AddedPartition, MembershipQuestion
-from .conversation import ConversationServer
+from ..replication.transactions.verification import AddedPartition, VerificationRequest
 from .marker_writer import EndedTransaction, MarkerWriter
+from .peer_stream import PeerStreamServer
 from .requests import TransactionPartition
 
-CheckMembership = Callable[[MembershipQuestion], Awaitable[Sequence[ErrorCode]]]
+VerifyPartitions = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
 """This broker's coordinator: one error for each partition of the question."""
 
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -47,15 +47,15 @@ _EPOCH_MAX: Final = 2**15 - 1  # records hold producer epochs in 16 bits
 class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
     """One instance serves all brokers."""
 
-    def __init__(self, check_membership: CheckMembership, writer: MarkerWriter) -> None:
-        self._check_membership = check_membership
+    def __init__(self, verify_partitions: VerifyPartitions, writer: MarkerWriter) -> None:
+        self._verify_partitions = verify_partitions
         self._writer = writer
-        self._conversations = ConversationServer(self._response)
+        self._streams = PeerStreamServer(self._response)
 
     async def Converse(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
         self, request_iterator: object, context: Context
     ) -> None:
-        await self._conversations.serve(context)
+        await self._streams.serve(context)
 
     async def _response(self, request: TransactionRequest) -> TransactionResponse:
         content = request.WhichOneof("content")
@@ -74,16 +74,16 @@ class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
             problem = f"the request has {len(request.topic_ids)} topic ids for {len(request.partitions)} partitions"
         if problem:
             return TransactionResponse(problem=problem)
-        question = MembershipQuestion(
+        question = VerificationRequest(
             transactional_id=request.transactional_id,
             producer_id=ProducerId(request.producer_id),
             producer_epoch=ProducerEpoch(request.producer_epoch),
             partitions=[TopicPartition(each.topic, each.partition) for each in request.partitions],
             adds=request.adds,
-            topic_ids=tuple(map(told_topic_id, request.topic_ids)),
+            topic_ids=tuple(map(optional_topic_id, request.topic_ids)),
             coordinator_epoch=LeaderEpoch(request.coordinator_epoch) if request.HasField("coordinator_epoch") else None,
         )
-        return TransactionResponse(error_codes=await self._check_membership(question))
+        return TransactionResponse(error_codes=await self._verify_partitions(question))
 
     async def _write(self, request: WriteMarkersRequest) -> TransactionResponse:
         count = sum(len(each.partitions) for each in request.transactions)
@@ -107,7 +107,7 @@ class TransactionsServicer(transactions_pb2_grpc.TransactionsServicer):
 
     def close(self) -> None:
         """Ends all streams; brokers that open another are told at once that there is nothing to expect."""
-        self._conversations.close()
+        self._streams.close()
 
 
 def _problem(partition_count: int, producer_epochs: Sequence[int]) -> str:
@@ -120,7 +120,7 @@ def _problem(partition_count: int, producer_epochs: Sequence[int]) -> str:
 
 
 def _partition(message: MarkedPartition) -> TransactionPartition:
-    return TransactionPartition(message.topic, message.partition, told_topic_id(message.topic_id))
+    return TransactionPartition(message.topic, message.partition, optional_topic_id(message.topic_id))
 
 
 def _ended(message: TransactionEnd) -> EndedTransaction:

@@ -14,7 +14,7 @@ from ...proto.identifiers import TopicId
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.shard import Entry, Shard, ShardContext
 from ..coordination.state_log import StateLog
-from ..replication.transactions.membership import AddedPartition
+from ..replication.transactions.verification import AddedPartition
 from .decisions import TransactionContext
 from .replay import TransactionReplay
 from .requests import MarkerDelivery, MarkerSender
@@ -35,7 +35,7 @@ class TransactionShardContext(ShardContext):
 
 
 class TransactionShard(Shard[Transaction]):
-    """See the module."""
+    """The transactional ids of one partition of __transaction_state."""
 
     def __init__(self, log: StateLog, topic_id: TopicId, context: TransactionShardContext) -> None:
         super().__init__(log, topic_id, context)
@@ -82,9 +82,9 @@ class TransactionShard(Shard[Transaction]):
         super().remove(entry)
 
     def _tell_added(self, entry: TransactionEntry) -> None:
-        told = entry.machine.take_added()
-        if told is not None:
-            producer, partitions = told
+        newly_added = entry.machine.take_added()
+        if newly_added is not None:
+            producer, partitions = newly_added
             added = AddedPartition(*producer, self.log.leader_epoch, entry.last_end_offset)
             self.context.markers.tell_added(added, partitions)
 

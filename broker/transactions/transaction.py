@@ -109,7 +109,7 @@ class _Write:
 
 
 class Transaction:
-    """See the module. Implements `coordination.effects.StateMachine`."""
+    """The state machine of one transactional id. Implements `coordination.effects.StateMachine`."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class Transaction:
         self._complete_at_ms = 0  # without a request; once every partition has its marker
         self._opened_ms = self._used_ms = now_ms  # monotonic, unlike the times in the metadata
         self._unused_days = 0  # since `_used_ms`, when the machine last looked whether it is to be forgotten
-        self._is_time_out_told = False
+        self._is_time_out_logged = False
         self._liveness: Liveness | None = None  # None: the producer has not connected to this coordinator
         self._added: dict[TransactionPartition, None] = {}  # by a client, and their leaders were not told yet
         self._late_requests: LateRequests | None = None  # None: no transaction has ended without a new epoch
@@ -245,7 +245,7 @@ class Transaction:
         was_open = before is not None and before.state is TransactionState.ONGOING
         if not was_open and after is not None and after.state is TransactionState.ONGOING:
             self._opened_ms = now_ms
-            self._is_time_out_told = False
+            self._is_time_out_logged = False
 
     def _may_be_late(self, request: Request, metadata: TransactionMetadata | None, now_ms: int) -> bool:
         """True if the request must have no effect now, because it may belong to an earlier transaction."""
@@ -338,12 +338,12 @@ class Transaction:
 
     def failed(self, token: Token, error: ErrorCode, now_ms: int) -> Effects:
         write = self._writes.pop(token)
-        told = error_of_append(error)
-        refusals = [Reply(ticket, refused(request, told)) for ticket, request, _ in write.responses]
+        client_error = error_of_append(error)
+        refusals = [Reply(ticket, refused(request, client_error)) for ticket, request, _ in write.responses]
         self._retry_at_ms = now_ms + _RETRY_MS
         if not write.in_log:
             self._is_entering_log = False
-            refusals += [Reply(each.ticket, refused(each.request, told)) for each in self._waiting]
+            refusals += [Reply(each.ticket, refused(each.request, client_error)) for each in self._waiting]
             self._waiting.clear()
         elif token == self._last_token:
             self._outcome = _Outcome.UNKNOWN
@@ -437,8 +437,8 @@ class Transaction:
     def tick(self, now_ms: int) -> Effects:
         late = [waiting for waiting in self._waiting if waiting.until_ms <= now_ms]
         self._waiting = [waiting for waiting in self._waiting if waiting.until_ms > now_ms]
-        told = ErrorCode.CONCURRENT_TRANSACTIONS
-        effects: Effects = [Reply(each.ticket, refused(each.request, told)) for each in late]
+        client_error = ErrorCode.CONCURRENT_TRANSACTIONS
+        effects: Effects = [Reply(each.ticket, refused(each.request, client_error)) for each in late]
         step_ms = self._next_step_ms()
         return effects if step_ms is None or now_ms < step_ms else [*effects, *self._take_step(now_ms)]
 
@@ -447,8 +447,8 @@ class Transaction:
         if metadata is not None and metadata.state.is_prepare:
             return self._go_on(now_ms)
         if metadata is not None and metadata.state is TransactionState.ONGOING:
-            if not self._is_time_out_told:  # the log may refuse the record for long
-                self._is_time_out_told = True
+            if not self._is_time_out_logged:  # the log may refuse the record for long
+                self._is_time_out_logged = True
                 self._log_time_out(metadata, now_ms)
             return self._write([abort(metadata, self._context, former=metadata.current, timed_out=True)], [])
         if metadata is not None:

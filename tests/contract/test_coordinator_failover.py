@@ -24,7 +24,7 @@ class Committer:
     topic: str
     acked: int = 0
     tried: int = 0
-    complaints: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
     stop: threading.Event = field(default_factory=threading.Event)
 
     def run(self) -> None:
@@ -53,7 +53,7 @@ class Committer:
         except KafkaException:
             return
         if found.error is None and not acked <= found.offset <= self.tried and acked:
-            self.complaints.append(f"{found.offset} is committed, {acked} was acked, {self.tried} was tried")
+            self.violations.append(f"{found.offset} is committed, {acked} was acked, {self.tried} was tried")
 
 
 def test_rule_21_acked_commits_outlive_their_coordinators(name: str) -> None:
@@ -78,7 +78,7 @@ def test_rule_21_acked_commits_outlive_their_coordinators(name: str) -> None:
                 committer.stop.set()
             for thread in threads:
                 thread.join()
-        assert [complaint for committer in committers for complaint in committer.complaints] == []
+        assert [violation for committer in committers for violation in committer.violations] == []
 
 
 def _coordinator(cluster: LocalCluster, group: str) -> int:

@@ -23,7 +23,7 @@ from klamm.broker.groups.group_request import (
     SyncRequest,
     TransactionOffsetCommitRequest,
 )
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.cluster.image import MetadataImage
 from klamm.proto.command_pb2 import Command, CommandResponse, CreatedTopic, CreateTopicsResult
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
@@ -121,7 +121,7 @@ class CoordinatorUnderTest:
         self.commands: list[Command] = []
         self.command_error = ErrorCode.NONE
         self.create_error = ErrorCode.NONE
-        self.news: Callable[[], Awaitable[None]] = self.metadata  # what the broker learns with an answer
+        self.on_command: Callable[[], Awaitable[None]] = self.metadata  # what the broker learns with an answer
         self.failures: list[Exception] = []
         self.coordinator = new_coordinator(
             broker_id=BrokerId(broker),
@@ -139,7 +139,7 @@ class CoordinatorUnderTest:
         if self.command_error is not ErrorCode.NONE:
             return CommandResponse(error_code=self.command_error)
         if self.create_error is ErrorCode.NONE:
-            await self.news()
+            await self.on_command()
         return CommandResponse(create_topics=CreateTopicsResult(topics=[CreatedTopic(error_code=self.create_error)]))
 
     async def __aenter__(self) -> Self:

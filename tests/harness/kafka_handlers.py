@@ -120,7 +120,7 @@ class Handlers:
                 "groups": cast(Any, None),
                 "transactions": cast(Any, None),
                 "marker_writer": cast(Any, None),
-                "membership": cast(Any, None),
+                "verifier": cast(Any, None),
                 "authorizer": Authorizer(authorization or Authorization(), lambda: self.image, self.clock),
                 "quotas": ClientQuotas(lambda: self.image, parts.get("clock", self.clock)),
                 **parts,

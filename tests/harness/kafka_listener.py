@@ -21,9 +21,9 @@ from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
-from klamm.broker.replication.transactions.membership import MembershipChecker
+from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.transactions.config import TransactionConfig
-from klamm.broker.transactions.services import TransactionServices
+from klamm.broker.transactions.subsystem import TransactionSubsystem
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import Address
@@ -85,10 +85,10 @@ class OneBroker:
         self,
         folder: Path,
         racks: tuple[str, ...] = ("",),
-        membership: MembershipChecker | None = None,
+        verifier: TransactionVerifier | None = None,
         **config: Any,
     ) -> None:
-        """Each further rack adds one registered broker, which does nothing. `membership` answers in place of the
+        """Each further rack adds one registered broker, which does nothing. `verifier` answers in place of the
         coordinator of transactions."""
         self.cluster = MetadataCluster()
         self.cluster.become_controller()
@@ -98,7 +98,7 @@ class OneBroker:
         self._seen = MetadataImage.empty()
         self.failures: list[Exception] = []  # violated invariants
         clock, settings = SystemClock(), broker_config(folder, **config)
-        self.transactions = TransactionServices(BrokerId(1), lambda: self._seen, clock)
+        self.transactions = TransactionSubsystem(BrokerId(1), lambda: self._seen, clock)
         self.log_manager = LogManager.open(folder / "log", node_id=BrokerId(1), clock=clock)
         self.replica_manager = ReplicaManager(
             broker_id=BrokerId(1),
@@ -107,7 +107,7 @@ class OneBroker:
             broker_epoch=lambda: BrokerEpoch(self.cluster.epoch(1)),
             submit=self._submit,
             config=ReplicaConfig(validates_records=settings.validates_records),
-            membership=membership or self.transactions.membership,
+            verifier=verifier or self.transactions.verifier,
         )
         self.groups = GroupCoordinator(
             broker_id=BrokerId(1),
@@ -132,7 +132,7 @@ class OneBroker:
             groups=self.groups,
             transactions=self.transactions.coordinator,
             marker_writer=self.transactions.writer,
-            membership=self.transactions.membership,
+            verifier=self.transactions.verifier,
             config=settings,
             clock=clock,
             replica_manager=self.replica_manager,
@@ -178,11 +178,11 @@ async def one_broker(
     folder: Path,
     listen: KafkaConfig = LISTEN,
     racks: tuple[str, ...] = ("",),
-    membership: MembershipChecker | None = None,
+    verifier: TransactionVerifier | None = None,
     **config: Any,
 ) -> AsyncIterator[tuple[OneBroker, Serving]]:
     """One broker that serves Kafka clients."""
-    broker = OneBroker(folder, racks, membership, **config)
+    broker = OneBroker(folder, racks, verifier, **config)
     await broker.transactions.coordinator.start()
     try:
         async with serving(broker.context, listen) as served:

@@ -5,7 +5,7 @@ believes it leads appends to its own copy; the records are committed when every 
 that is at once. A broker that was wrong about the leadership loses the records that the new leader does not have.
 
 It also keeps the rules of transactions: a producer's first batch needs the consent of the transaction's coordinator,
-which a test may replace (`membership`), and markers are checked by their epochs. `state_log_cleaner.py` compacts it.
+which a test may replace (`verifier`), and markers are checked by their epochs. `state_log_cleaner.py` compacts it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from klamm.broker.coordination.batches import Producer, batch_size_bytes
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replay import LogRecord, TransactionalRecord
 from klamm.broker.coordination.state_log import Appended, NotCoordinatingError
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.cluster.image import MetadataImage, TopicImage
 from klamm.cluster.partition import PartitionImage
 from klamm.proto.errors import ErrorCode
@@ -78,7 +78,7 @@ class ReplicatedStateLog:
         self.append_errors: list[ErrorCode] = []  # for the next appends, which write nothing
         self.batches_appended = 0
         self.wall_ms: Callable[[], int] = lambda: -1
-        self.membership: Callable[[ProducerTransaction, ProducerId, ProducerEpoch], Awaitable[ErrorCode]] = _consent
+        self.verifier: Callable[[ProducerTransaction, ProducerId, ProducerEpoch], Awaitable[ErrorCode]] = _consent
         self.first_leader_epoch = 0  # of the other topics
 
     def image(self, topics: dict[str, int] | None = None, topic_ids: dict[str, TopicId] | None = None) -> MetadataImage:
@@ -320,7 +320,7 @@ class FakeStateLog:
         if is_open and producer_epoch == epoch:
             return ErrorCode.NONE
         self._joined[producer_id] = producer_epoch
-        error = await self._replicated.membership(transaction, producer_id, producer_epoch)
+        error = await self._replicated.verifier(transaction, producer_id, producer_epoch)
         if error is not ErrorCode.NONE:
             self._joined.pop(producer_id, None)
         return error

@@ -262,8 +262,8 @@ class ClassicGroup:
             # A KIP-848 group tells each member its own favourite. If the group became classic since then, the member
             # has to learn the common protocol. Consumers give up at the other error.
             member = rebalance.members[request.member_id]
-            was_told = request.generation_id == member.member_epoch and member.supports(request.protocol_name)
-            return ErrorCode.REBALANCE_IN_PROGRESS if was_told else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+            was_offered = request.generation_id == member.member_epoch and member.supports(request.protocol_name)
+            return ErrorCode.REBALANCE_IN_PROGRESS if was_offered else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if rebalance.state is GroupState.PREPARING_REBALANCE:
             return ErrorCode.REBALANCE_IN_PROGRESS
         return ErrorCode.NONE
@@ -487,6 +487,6 @@ class ClassicGroup:
         return self._rebalance.sessions.take_effects()
 
 
-def _differ(told: str | None, own: str | None) -> bool:
+def _differ(requested: str | None, own: str | None) -> bool:
     """A value that the request does not have (before version 5 of SyncGroup) is not checked."""
-    return told is not None and own is not None and told != own
+    return requested is not None and own is not None and requested != own

@@ -148,11 +148,11 @@ def _join_again(rebalance: Rebalance, request: JoinRequest, ticket: Ticket, now_
 def _reason_to_rebalance(rebalance: Rebalance, request: JoinRequest, member: Member) -> str | None:
     """None if nothing has changed for the group. If the leader joins a stable group again, it wants a rebalance: it
     has seen something that changes the assignment, such as new partitions."""
-    told = request.reason or "no reason given"
+    reason = request.reason or "no reason given"
     if rebalance.state is GroupState.PREPARING_REBALANCE:
-        return f"{member.member_id} joined again ({told})"
+        return f"{member.member_id} joined again ({reason})"
     if member.protocols != request.protocols:
-        return f"{member.member_id} changed its metadata ({told})"
+        return f"{member.member_id} changed its metadata ({reason})"
     if rebalance.state is GroupState.STABLE and rebalance.members.is_leader(member.member_id):
-        return f"the leader {member.member_id} joined again ({told})"
+        return f"the leader {member.member_id} joined again ({reason})"
     return None

@@ -48,7 +48,7 @@ class Member:
     joined: bool = False  # waits for the current rebalance to complete
     syncing: bool = False  # waits for its assignment
     is_new: bool = False  # was not answered yet since it first joined
-    is_unheard: bool = False  # loaded from the log, and has sent nothing since
+    is_silent_since_load: bool = False  # loaded from the log, and has sent nothing since
     anonymous: bool = False  # its client learns its id with the first answer: if that is lost, it cannot join again
     # Until it is told of the next generation: its epoch in the KIP-848 group that this group was before.
     member_epoch: int | None = None
@@ -125,7 +125,7 @@ def member_of_record(record: MemberMetadata, protocol_name: str) -> Member:
         session_timeout_ms=record.session_timeout_ms,
         protocols=((protocol_name, record.subscription),),
         assignment=record.assignment,
-        is_unheard=True,
+        is_silent_since_load=True,
     )
 
 
@@ -181,7 +181,7 @@ class Members:
     def check(self, member_id: str, group_instance_id: str | None) -> ErrorCode:
         """UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has taken over the instance id (KIP-345).
 
-        With NONE, the member no longer counts as unheard.
+        With NONE, the member is no longer silent since the load.
         """
         if group_instance_id is not None:
             current = self._static.get(group_instance_id)
@@ -190,12 +190,12 @@ class Members:
             if current != member_id:
                 # Consumers give up when they are fenced. But the log may have an older member id of this instance: one
                 # given in a rebalance is written only at its end, which the last coordinator may not have reached.
-                is_unheard = self._members[current].is_unheard
-                return ErrorCode.UNKNOWN_MEMBER_ID if is_unheard else ErrorCode.FENCED_INSTANCE_ID
+                is_silent_since_load = self._members[current].is_silent_since_load
+                return ErrorCode.UNKNOWN_MEMBER_ID if is_silent_since_load else ErrorCode.FENCED_INSTANCE_ID
         member = self._members.get(member_id)
         if member is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
-        member.is_unheard = False
+        member.is_silent_since_load = False
         return ErrorCode.NONE
 
     # --- changes ---
@@ -229,7 +229,7 @@ class Members:
         instance_id = member.group_instance_id
         invariant(instance_id is not None, f"member {member.member_id} is not static")
         renamed = replace(member, member_id=new_member_id, join_ticket=None, sync_ticket=None)
-        renamed.joined = renamed.syncing = renamed.is_new = renamed.is_unheard = False
+        renamed.joined = renamed.syncing = renamed.is_new = renamed.is_silent_since_load = False
         self._count(member, -1)
         self._members = {
             renamed.member_id if member_id == member.member_id else member_id: renamed if kept is member else kept

@@ -28,7 +28,7 @@ class ClassicDeadlines:
         """May be too early, never too late."""
         return self._next
 
-    def told_to_join(self, member_id: str, timeout_ms: int, now_ms: int) -> None:
+    def await_rejoin(self, member_id: str, timeout_ms: int, now_ms: int) -> None:
         """Telling it again does not give it more time."""
         if self._steps.get(member_id, ("", 0))[0] != _JOIN:
             self._expect(member_id, _JOIN, now_ms + max(0, timeout_ms))

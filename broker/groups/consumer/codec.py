@@ -286,8 +286,8 @@ def _read_held(reader: WireReader, member_epoch: int) -> HeldPartitions:
 
     def read() -> tuple[TopicId, Mapping[int, int]]:
         topic_id, partitions = parse_topic_id(reader.raw(16)), reader.int32_array()
-        told = reader.tagged_fields().get(_TAG_ASSIGNMENT_EPOCHS)
-        epochs = () if told is None else _parse_epochs(told)
+        tagged_epochs = reader.tagged_fields().get(_TAG_ASSIGNMENT_EPOCHS)
+        epochs = () if tagged_epochs is None else _parse_epochs(tagged_epochs)
         if len(epochs) != len(partitions):
             epochs = (max(member_epoch, 0),) * len(partitions)  # that of a static member that has left is -2
         return topic_id, dict(zip(partitions, epochs, strict=True))

@@ -194,8 +194,8 @@ class ConsumerGroup:
         self._deadlines.postpone(self._deadlines.overdue(now_ms), now_ms)  # fencing them would fail as well
         if pending.successor is not None and error in _TOO_LARGE:
             self._keep_type()
-        told = error_of_append(error)
-        return [Reply(ticket, failed(told)) for ticket, _, failed in pending.waiting]
+        client_error = error_of_append(error)
+        return [Reply(ticket, failed(client_error)) for ticket, _, failed in pending.waiting]
 
     def forget_ticket(self, ticket: Ticket) -> None:
         """A request whose records are on their way is answered all the same, and the shard drops the answer."""
@@ -377,7 +377,7 @@ class ConsumerGroup:
             self._changed_ms = now_ms
         interval_ms = self._pace.interval_ms(self._changed_ms, config.heartbeat_interval_ms, now_ms)
         if member.instance_id is not None:
-            self._succession.heard(member.member_id, request.connection_id, now_ms + interval_ms)
+            self._succession.record_heartbeat(member.member_id, request.connection_id, now_ms + interval_ms)
         return replace(result, heartbeat_interval_ms=interval_ms)
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
@@ -386,9 +386,11 @@ class ConsumerGroup:
         removed = {member_id for _, member_id in outcomes if not isinstance(member_id, ErrorCode)}
         if removed:
             logger.info("group_members_removed group=%s members=%s", self.group_id, ",".join(sorted(removed)[:10]))
-        told = tuple((member, found if isinstance(found, ErrorCode) else ErrorCode.NONE) for member, found in outcomes)
+        errors = tuple(
+            (member, found if isinstance(found, ErrorCode) else ErrorCode.NONE) for member, found in outcomes
+        )
         appends = self._write(self._fencing(removed), now_ms) if removed else []
-        return self._then(appends, ticket, LeaveResult(ErrorCode.NONE, told), LeaveResult)
+        return self._then(appends, ticket, LeaveResult(ErrorCode.NONE, errors), LeaveResult)
 
     def _leaving_member(self, leaving: LeavingMember) -> str | ErrorCode:
         """The id of the member, which the request names by its id, its instance id or both; or the error."""
@@ -446,7 +448,7 @@ class ConsumerGroup:
             return [Reply(ticket, SyncResult(member))]
         error = check_sync(self._state, member, request)
         if error is ErrorCode.REBALANCE_IN_PROGRESS:
-            self._classic_deadlines.told_to_join(member.member_id, member.rebalance_timeout_ms, now_ms)
+            self._classic_deadlines.await_rejoin(member.member_id, member.rebalance_timeout_ms, now_ms)
         if error is not ErrorCode.NONE:
             return [Reply(ticket, SyncResult(error))]
         self._deadlines.extend_session(member.member_id, self._session_ms(member), now_ms)
@@ -463,7 +465,7 @@ class ConsumerGroup:
         self._deadlines.extend_session(member.member_id, self._session_ms(member), now_ms)
         if not must_join_again(self._state, member):
             return ErrorCode.NONE
-        self._classic_deadlines.told_to_join(member.member_id, member.rebalance_timeout_ms, now_ms)
+        self._classic_deadlines.await_rejoin(member.member_id, member.rebalance_timeout_ms, now_ms)
         return ErrorCode.REBALANCE_IN_PROGRESS
 
     # --- offsets ---

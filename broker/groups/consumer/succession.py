@@ -42,29 +42,33 @@ class Succession:
 
     def __init__(self, is_connected: IsConnected) -> None:
         self._is_connected = is_connected
-        self._heard: dict[str, tuple[int, int]] = {}  # by member: the last connection, and when to expect a heartbeat
+        self._last_heartbeats: dict[
+            str, tuple[int, int]
+        ] = {}  # by member: the last connection, and when to expect a heartbeat
         self._waiting: dict[Ticket, Successor] = {}
 
     # --- static members ---
 
-    def heard(self, member_id: str, connection_id: int, next_heartbeat_ms: int) -> None:
+    def record_heartbeat(self, member_id: str, connection_id: int, next_heartbeat_ms: int) -> None:
         """The member has sent a heartbeat."""
-        self._heard[member_id] = connection_id, next_heartbeat_ms
+        self._last_heartbeats[member_id] = connection_id, next_heartbeat_ms
 
     def gone(self, member_id: str) -> None:
         """The member was removed. If somebody waits for its place, it is free."""
-        if self._heard.pop(member_id, None) is not None:
+        if self._last_heartbeats.pop(member_id, None) is not None:
             self._waiting = {ticket: replace(one, known_ms=0) for ticket, one in self._waiting.items()}
 
     def forget_all_but(self, members: Container[str]) -> None:
         """The others never became members."""
-        self._heard = {member_id: heard for member_id, heard in self._heard.items() if member_id in members}
+        self._last_heartbeats = {
+            member_id: last for member_id, last in self._last_heartbeats.items() if member_id in members
+        }
 
     def dead_from_ms(self, member_id: str, asked_ms: int) -> int | None:
         """When the member counts as dead for a successor that asked at `asked_ms`; None: it seems to be alive."""
-        if member_id not in self._heard:
+        if member_id not in self._last_heartbeats:
             return None
-        connection_id, next_heartbeat_ms = self._heard[member_id]
+        connection_id, next_heartbeat_ms = self._last_heartbeats[member_id]
         return None if self._is_connected(connection_id) else max(asked_ms, next_heartbeat_ms) + RECONNECT_MS
 
     # --- their successors ---

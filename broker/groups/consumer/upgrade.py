@@ -110,8 +110,8 @@ class _Conversion:
         """If two members report the same partition, the later generation counts (KIP-792)."""
 
         def generation(member_id: str) -> int:
-            told = self._subscriptions[member_id].generation_id
-            return NO_GENERATION if told is None else told
+            reported = self._subscriptions[member_id].generation_id
+            return NO_GENERATION if reported is None else reported
 
         for member_id in sorted(self._subscriptions, key=generation, reverse=True):
             for partition in self._subscriptions[member_id].owned_partitions:

@@ -35,7 +35,7 @@ from ....proto.records.batch import (
 )
 from ...replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ...replication.partition_request import PartitionProduce, ProduceOutcome
-from ...replication.transactions.membership import ProducerTransaction
+from ...replication.transactions.verification import ProducerTransaction
 from ..context import RequestContext
 from ..route import Deferred, Parts
 from .shared.leader_hints import LeaderHints

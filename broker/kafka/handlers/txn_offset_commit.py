@@ -27,7 +27,7 @@ from ...groups.group_request import (
     OffsetToCommit,
     TransactionOffsetCommitRequest,
 )
-from ...replication.transactions.membership import ProducerTransaction
+from ...replication.transactions.verification import ProducerTransaction
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get
 from .shared.fields import leader_epoch

@@ -30,7 +30,7 @@ from ....proto.errors import (
 from ....proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.transaction_marker import TransactionMarker
-from .membership import AddedPartition, ProducerTransaction, TransactionWriter
+from .verification import AddedPartition, ProducerTransaction, TransactionWriter
 
 if TYPE_CHECKING:
     from ...log.partition_log import PartitionLog
@@ -51,15 +51,15 @@ class UnjoinedBatch(Exception):  # not a failure
 
 
 class TransactionGuard:
-    """See the module. `asked` counts the questions that have no answer yet."""
+    """Kafka's VerificationGuard, for one producer in one partition. `asked` counts the verifications in flight."""
 
-    __slots__ = ("asked", "first_sequence", "guards", "is_member", "writer")
+    __slots__ = ("asked", "first_sequence", "guards", "is_verified", "writer")
 
     def __init__(self, guards: TransactionGuards, writer: TransactionWriter, first_sequence: int) -> None:
         self.guards = guards
         self.writer = writer
         self.first_sequence = first_sequence  # the transaction must not begin with a later one (KAFKA-14920)
-        self.is_member = False
+        self.is_verified = False
         self.asked = 0
 
 
@@ -79,7 +79,7 @@ class TransactionGuards:
         return len(self._standing)
 
     def ask(self, writer: TransactionWriter, first_sequence: int) -> TransactionGuard:
-        """The guard for one more question, unless it `is_member` already. Call `answered` after the answer.
+        """The guard for one more question, unless it `is_verified` already. Call `answered` after the answer.
 
         :raises InvalidProducerEpochError: a newer epoch of the producer has asked.
         """
@@ -93,16 +93,16 @@ class TransactionGuards:
             guard = self._standing[writer.producer_id] = TransactionGuard(self, writer, first_sequence)
         elif _is_behind(guard.first_sequence, first_sequence):
             guard.first_sequence = first_sequence
-        if not guard.is_member:
+        if not guard.is_verified:
             guard.asked += 1
         return guard
 
-    def answered(self, guard: TransactionGuard, *, is_member: bool) -> None:
+    def answered(self, guard: TransactionGuard, *, is_verified: bool) -> None:
         """The coordinator has answered a question, or will not."""
         guard.asked -= 1
-        if is_member:
-            guard.is_member = True
-        elif not guard.is_member and not guard.asked and self._stands(guard):
+        if is_verified:
+            guard.is_verified = True
+        elif not guard.is_verified and not guard.asked and self._stands(guard):
             del self._standing[guard.writer.producer_id]
 
     def _stands(self, guard: TransactionGuard) -> bool:
@@ -120,7 +120,7 @@ class TransactionGuards:
         if self._added.get(producer_id) == producer_epoch:
             return True
         guard = self._standing.get(producer_id)
-        return guard is not None and guard.is_member and guard.writer.producer_epoch == producer_epoch
+        return guard is not None and guard.is_verified and guard.writer.producer_epoch == producer_epoch
 
     def added(self, added: AddedPartition) -> None:
         """The coordinator says that the partition belongs to a transaction. Ignored if that may have ended since."""

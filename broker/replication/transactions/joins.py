@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
 from .guards import TransactionGuard, TransactionGuards
-from .membership import MembershipChecker, MembershipQuestion, TransactionWriter
+from .verification import TransactionVerifier, TransactionWriter, VerificationRequest
 
 logger = logging.getLogger(__name__)
 
@@ -23,7 +23,7 @@ RESPONSE_TIMEOUT_SECONDS: Final = 10.0
 
 
 class Join(NamedTuple):
-    """A question that is on its way. `answer` is one of the errors of `MembershipChecker`, or NONE."""
+    """A question that is on its way. `answer` is one of the errors of `TransactionVerifier`, or NONE."""
 
     topic_partition: TopicPartition
     topic_id: TopicId | None
@@ -34,7 +34,7 @@ class Join(NamedTuple):
 class TransactionJoins:
     """One instance per broker."""
 
-    def __init__(self, checker: MembershipChecker) -> None:
+    def __init__(self, checker: TransactionVerifier) -> None:
         self._checker = checker
         self._next: dict[TransactionWriter, list[Join]] = {}  # joins that the next question of each producer contains
         self._tasks: set[asyncio.Task[None]] = set()
@@ -55,7 +55,7 @@ class TransactionJoins:
         """
         guard = guards.ask(writer, first_sequence)
         join = Join(topic_partition, topic_id, guard, asyncio.get_running_loop().create_future())
-        if guard.is_member:
+        if guard.is_verified:
             join.response.set_result(ErrorCode.NONE)
             return join
         joins = self._next.get(writer)
@@ -73,7 +73,7 @@ class TransactionJoins:
         joins = self._next.pop(writer)
         topic_ids = {join.topic_partition: join.topic_id for join in joins}
         partitions = tuple(topic_ids)
-        question = MembershipQuestion(
+        question = VerificationRequest(
             writer.transaction.transactional_id,
             writer.producer_id,
             writer.producer_epoch,
@@ -107,6 +107,6 @@ class TransactionJoins:
 def _respond(joins: Iterable[Join], responses: Mapping[TopicPartition, ErrorCode]) -> None:
     for join in joins:
         error = responses.get(join.topic_partition, ErrorCode.NOT_ENOUGH_REPLICAS)
-        join.guard.guards.answered(join.guard, is_member=error is ErrorCode.NONE)
+        join.guard.guards.answered(join.guard, is_verified=error is ErrorCode.NONE)
         if not join.response.done():
             join.response.set_result(error)

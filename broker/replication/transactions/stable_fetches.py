@@ -1,6 +1,6 @@
 """Consumers' fetches that wait under isolation.level=read_committed, in one partition. Pure.
 
-They may read up to the last stable offset (KIP-98), so a new high watermark alone is no news for them: while a
+They may read up to the last stable offset (KIP-98), so a new high watermark alone gives them nothing to read: while a
 transaction is open, it would wake them for nothing, again and again.
 """
 

@@ -34,7 +34,7 @@ class ConsumerGroup:
             cluster,
             self.coordinator,
             assignment,
-            membership=self.member.metadata_for_commit,
+            group_metadata=self.member.metadata_for_commit,
             on_refused=self.member.commit_refused,
             on_found=on_data,
         )

@@ -1,4 +1,4 @@
-"""The membership of a consumer, on the event loop. It carries out what `membership.py` decides.
+"""The membership of a consumer, on the event loop. It carries out what `member_state.py` decides.
 
 It finds the coordinator, joins, syncs and sends heartbeats on its own. Steps that affect the user's records must run in
 the user's thread: `needs_user` is then True, and poll() runs the steps in `rebalance.py`.
@@ -22,11 +22,11 @@ from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...strategies.assignors import Assignor
 from ...structs import ConsumerGroupMetadata
-from .membership import (
-    GroupMembership,
+from .member_state import (
     Instructions,
     JoinResult,
     MemberState,
+    MemberStateMachine,
     SendHeartbeat,
     SendJoin,
     SendLeave,
@@ -73,7 +73,7 @@ class GroupMember:
         self._on_wake = on_wake
         self._loop = asyncio.get_running_loop()
         self._backoff = Backoff(cluster.random)
-        self._machine = GroupMembership(
+        self._machine = MemberStateMachine(
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             max_poll_interval_ms=config.max_poll_interval_ms,
             is_static=config.group_instance_id is not None,

@@ -71,7 +71,7 @@ class GroupOffsets:
         coordinator: CoordinatorClient,
         assignment: Assignment,
         *,
-        membership: Callable[[], ConsumerGroupMetadata],
+        group_metadata: Callable[[], ConsumerGroupMetadata],
         on_refused: Callable[[ConsumerGroupMetadata, ErrorCode], None],
         on_found: Callable[[], None],
     ) -> None:
@@ -80,7 +80,7 @@ class GroupOffsets:
         self._coordinator = coordinator
         self._positions = assignment.positions
         self._lock = assignment.lock
-        self._membership = membership
+        self._group_metadata = group_metadata
         self._on_refused = on_refused
         self._on_found = on_found
         self._turn = asyncio.Lock()
@@ -141,17 +141,17 @@ class GroupOffsets:
         # Must happen here and not in the task, because the order of the tasks is the order of the commits.
         timeout_ms = self._config.default_api_timeout_ms if timeout_ms is None else timeout_ms
         deadline_ms = self._cluster.clock.monotonic_ms() + timeout_ms
-        membership = self._membership_now()
+        group_metadata = self._group_metadata_now()
         self._resumable = None
         asked = dict(offsets)
-        task = asyncio.get_running_loop().create_task(self._commit(asked, membership, deadline_ms))
+        task = asyncio.get_running_loop().create_task(self._commit(asked, group_metadata, deadline_ms))
         self._tasks.add(task)
         task.add_done_callback(partial(self._commit_done, asked, callback))
         return task
 
-    def _membership_now(self) -> ConsumerGroupMetadata | CommitFailedError:
+    def _group_metadata_now(self) -> ConsumerGroupMetadata | CommitFailedError:
         try:
-            return self._membership()
+            return self._group_metadata()
         except CommitFailedError as error:
             return error
 
@@ -182,8 +182,8 @@ class GroupOffsets:
         between, waits for the running one. Otherwise, a program that often cancels its polls would never finish a
         commit.
         """
-        membership = self._membership_now()
-        request = None if isinstance(membership, CommitFailedError) else commit_request(membership, offsets)
+        group_metadata = self._group_metadata_now()
+        request = None if isinstance(group_metadata, CommitFailedError) else commit_request(group_metadata, offsets)
         if self._resumable is None or self._resumable[0] != request:
             task = self.begin(offsets, timeout_ms)
             self._resumable = request, task
@@ -208,13 +208,13 @@ class GroupOffsets:
             self._auto_commit = self.begin(offsets)
 
     async def _commit(
-        self, offsets: Offsets, membership: ConsumerGroupMetadata | CommitFailedError, deadline_ms: float
+        self, offsets: Offsets, group_metadata: ConsumerGroupMetadata | CommitFailedError, deadline_ms: float
     ) -> None:
         if not offsets:
             return
-        if isinstance(membership, CommitFailedError):
-            raise membership
-        member = membership
+        if isinstance(group_metadata, CommitFailedError):
+            raise group_metadata
+        member = group_metadata
         request = commit_request(member, offsets)
         try:
             async with asyncio.timeout(self._remaining_ms(deadline_ms) / 1000):
@@ -240,7 +240,7 @@ class GroupOffsets:
         """Returns an error that a retry would not fix, if nothing else failed. `looks` counts how often a topic was
         missing.
         """
-        now = self._membership()
+        now = self._group_metadata()
         if (now.generation_id, now.member_id) != (member.generation_id, member.member_id):
             raise CommitFailedError(
                 f"commit: group {member.group_id!r} has rebalanced since generation {member.generation_id}"

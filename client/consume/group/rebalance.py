@@ -27,7 +27,7 @@ from ...network.system_clock import SystemClock
 from ...structs import ConsumerRebalanceListener
 from ..assignment import Assignment
 from .member import GroupMember
-from .membership import MemberState
+from .member_state import MemberState
 from .offsets import GroupOffsets
 
 logger = logging.getLogger(__name__)

@@ -65,7 +65,7 @@ class TransactionalReads:
                 if position.is_uncommitted
             }
 
-    def membership(self) -> ConsumerGroupMetadata:
+    def group_metadata(self) -> ConsumerGroupMetadata:
         """Returns the current membership. :raises CommitFailedError: the consumer is not a member any more"""
         if self._member.topics is None:
             return ConsumerGroupMetadata(self._member.group_id)  # partitions from assign()
@@ -74,9 +74,9 @@ class TransactionalReads:
             raise CommitFailedError(f"the consumer is no longer a member of group {self._member.group_id!r}")
         return metadata
 
-    def refused(self, membership: ConsumerGroupMetadata, error: ErrorCode) -> None:
+    def refused(self, group_metadata: ConsumerGroupMetadata, error: ErrorCode) -> None:
         """The coordinator did not accept the offsets of this member, which may have to join again."""
-        self._loop.call_soon_threadsafe(self._member.commit_refused, membership, error)
+        self._loop.call_soon_threadsafe(self._member.commit_refused, group_metadata, error)
 
     def committed(self, offsets: Offsets) -> None:
         """A transaction with these offsets was committed."""

@@ -16,12 +16,12 @@ from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.replica_manager import ReplicaManager
-from klamm.broker.replication.transactions.membership import AddedPartition, MembershipQuestion
+from klamm.broker.replication.transactions.verification import AddedPartition, VerificationRequest
 from klamm.broker.transactions.coordinator import TransactionCoordinator
 from klamm.broker.transactions.marker_sender import LeaderMarkerSender
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
-from klamm.broker.transactions.membership_client import MembershipClient
 from klamm.broker.transactions.requests import TransactionPartition
+from klamm.broker.transactions.verification_client import VerificationClient
 from klamm.cluster.image import MetadataImage
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode, NetworkError
@@ -44,9 +44,9 @@ class SimulatedPeers:
         self._telling: set[asyncio.Future[bool]] = set()
 
     async def check_partitions(
-        self, broker_id: BrokerId, question: MembershipQuestion, timeout_ms: int
+        self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        return await self._ask(broker_id, timeout_ms, lambda it: it.transactions.check_membership(question))
+        return await self._ask(broker_id, timeout_ms, lambda it: it.transactions.verify_partitions(question))
 
     async def write_markers(
         self, broker_id: BrokerId, transactions: Sequence[EndedTransaction], timeout_ms: int
@@ -97,14 +97,14 @@ class TransactionBroker(SimulatedBroker):
         self.asked_over: ClientConnection | None = None  # for the request that is begun at this moment
 
     def new_manager(self, log_manager: LogManager, **more: Any) -> ReplicaManager:
-        membership = MembershipClient(
+        verifier = VerificationClient(
             broker_id=self.broker_id,
-            coordinator=lambda question: self.transactions.check_membership(question),
+            coordinator=lambda question: self.transactions.verify_partitions(question),
             peers=SimulatedPeers(self),
             image=lambda: self.image,
             clock=self.clock,
         )
-        return super().new_manager(log_manager, membership=membership, **more)
+        return super().new_manager(log_manager, verifier=verifier, **more)
 
     async def began(self, manager: ReplicaManager) -> None:
         self.groups = GroupCoordinator(

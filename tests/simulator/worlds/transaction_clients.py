@@ -26,7 +26,7 @@ from klamm.broker.groups.group_request import (
 )
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.partition_request import ACKS_ALL, PartitionProduce
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
@@ -160,7 +160,9 @@ class Copier:
 
         async def produce(broker: TransactionBroker) -> Any:
             assert broker.manager is not None
-            [outcome] = await broker.manager.appender.produce([produced], ACKS_ALL, _WAIT_MS, self._membership)
+            [outcome] = await broker.manager.appender.produce(
+                [produced], ACKS_ALL, _WAIT_MS, self._producer_transaction
+            )
             return outcome
 
         outcome = await self._write_at(place, produce, attempts=self.random.choice((2, 50)))
@@ -176,7 +178,9 @@ class Copier:
             )
         offset = OffsetToCommit(SOURCE, 0, Offset(position), None, transaction.name)
         request = TransactionOffsetCommitRequest(
-            self._membership, *self._known, OffsetCommitRequest(self.group, NO_GENERATION, "", None, (offset,))
+            self._producer_transaction,
+            *self._known,
+            OffsetCommitRequest(self.group, NO_GENERATION, "", None, (offset,)),
         )
         await self._write_at(
             Place(OFFSETS_TOPIC, 0),
@@ -213,7 +217,7 @@ class Copier:
         return self._producer_id, self._epoch
 
     @property
-    def _membership(self) -> ProducerTransaction:
+    def _producer_transaction(self) -> ProducerTransaction:
         return ProducerTransaction(self.transactional_id, adds_partitions=self.version == 2)
 
     async def _position(self) -> int:

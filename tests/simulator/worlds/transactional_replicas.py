@@ -20,7 +20,7 @@ from klamm.broker.replication.partition_request import (
     ProduceOutcome,
 )
 from klamm.broker.replication.replica_manager import ReplicaManager
-from klamm.broker.replication.transactions.membership import MembershipQuestion, ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.transaction_marker import TransactionMarker
@@ -32,15 +32,15 @@ V2 = ProducerTransaction("id")
 
 
 class ObedientCoordinator:
-    """Implements `MembershipChecker`. `held` has the producers whose questions wait for `let_go`."""
+    """Implements `TransactionVerifier`. `held` has the producers whose questions wait for `let_go`."""
 
     def __init__(self) -> None:
-        self.questions: list[MembershipQuestion] = []
+        self.questions: list[VerificationRequest] = []
         self.errors: dict[TopicPartition, ErrorCode] = {}
         self.held: set[int] = set()
         self._let_go = asyncio.Event()
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
         self.questions.append(question)
         while question.producer_id in self.held:
             await self._let_go.wait()
@@ -59,7 +59,7 @@ class TransactionalBroker(SimulatedBroker):
     cluster: TransactionalReplicas
 
     def new_manager(self, log_manager: LogManager, **more: Any) -> ReplicaManager:
-        return super().new_manager(log_manager, membership=self.cluster.coordinator, **more)
+        return super().new_manager(log_manager, verifier=self.cluster.coordinator, **more)
 
 
 class TransactionalReplicas(ReplicaWorld):

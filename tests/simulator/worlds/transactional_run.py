@@ -18,7 +18,7 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition_request import Fetch, PartitionFetch, PartitionProduce
 from klamm.broker.replication.replica_manager import ReplicaManager
-from klamm.broker.replication.transactions.membership import MembershipQuestion, ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import (
     BrokerId,
@@ -50,7 +50,7 @@ class ModelTransaction:
         self.is_ending = False
         self.decisions: dict[int, bool] = {}  # by epoch: True if it was committed
 
-    def response(self, question: MembershipQuestion) -> list[ErrorCode]:
+    def response(self, question: VerificationRequest) -> list[ErrorCode]:
         """The decision about a question, at this moment."""
         if question.producer_epoch != self.epoch:
             return [ErrorCode.INVALID_PRODUCER_EPOCH] * len(question.partitions)
@@ -65,7 +65,7 @@ class ModelTransaction:
 
 
 class ModelCoordinator:
-    """Implements `MembershipChecker`."""
+    """Implements `TransactionVerifier`."""
 
     def __init__(self, random: Random) -> None:
         self.random = random
@@ -73,7 +73,7 @@ class ModelCoordinator:
         self.loss = random.choice((0.0, 0.1, 0.3))
         self.delays_s = random.choice(((0.0, 0.001), (0.0, 0.001, 0.05), (0.001, 0.05, 0.5)))
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
         await asyncio.sleep(self.random.choice(self.delays_s))
         transaction = self.transactions[question.transactional_id]
         for _ in range(10):
@@ -100,7 +100,7 @@ class _Broker(SimulatedBroker):
     cluster: TransactionWorld
 
     def new_manager(self, log_manager: LogManager, **more: Any) -> ReplicaManager:
-        return super().new_manager(log_manager, membership=self.cluster.coordinator, **more)
+        return super().new_manager(log_manager, verifier=self.cluster.coordinator, **more)
 
 
 class TransactionOracles(Oracles):

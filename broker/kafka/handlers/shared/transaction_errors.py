@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import TopicPartition
 from ....replication.partition_request import PartitionProduce, ProduceOutcome
-from ....replication.transactions.membership import MembershipQuestion, ProducerTransaction, writer_of
+from ....replication.transactions.verification import ProducerTransaction, VerificationRequest, writer_of
 from ...client_library import ClientLibrary
 
 if TYPE_CHECKING:
@@ -52,10 +52,10 @@ async def explained(
     if writer is None:
         return outcomes
     partition = TopicPartition(requests[0].topic, requests[0].partition)
-    question = MembershipQuestion(
+    question = VerificationRequest(
         transaction.transactional_id, writer.producer_id, writer.producer_epoch, [partition], adds=False
     )
-    [why] = await context.broker.membership.check(question)
+    [why] = await context.broker.verifier.check(question)
     if why not in _EXPLAINED:
         return outcomes
     replacement = ProduceOutcome(_EXPLAINED[why], _EXPLAINED[why].message)

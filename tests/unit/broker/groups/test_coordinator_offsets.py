@@ -168,7 +168,7 @@ def test_a_commit_that_no_batch_can_hold_is_given_up_soon(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    ("of_append", "told"),
+    ("of_append", "expected"),
     [
         (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.COORDINATOR_NOT_AVAILABLE),
         (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.COORDINATOR_NOT_AVAILABLE),
@@ -178,11 +178,11 @@ def test_a_commit_that_no_batch_can_hold_is_given_up_soon(monkeypatch: pytest.Mo
         (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_COMMIT_OFFSET_SIZE),
     ],
 )
-def test_errors_of_the_log_in_the_words_of_a_coordinator(of_append: ErrorCode, told: ErrorCode) -> None:
+def test_errors_of_the_log_in_the_words_of_a_coordinator(of_append: ErrorCode, expected: ErrorCode) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         under_test.log.append_errors.append(of_append)
         result = await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5}))
-        assert result.errors == (told,)
+        assert result.errors == (expected,)
         assert await committed(under_test) == {}
 
     run(scenario)
@@ -492,19 +492,19 @@ def test_a_commit_for_a_new_topic_is_kept_though_the_coordinator_knows_only_the_
     delay_s: float | None,
 ) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        async def hear() -> None:
+        async def learn_of_topic() -> None:
             under_test.log.first_leader_epoch = 3
             await under_test.metadata(topic_ids={"t": TopicId(int=77)})
 
-        under_test.news = hear
+        under_test.on_command = learn_of_topic
         request = read_in_epoch(commit_request("g", {("t", 0): 5}), 3)
         commit = asyncio.create_task(under_test.coordinator.commit_offsets(request))
         if delay_s is not None:
             await asyncio.sleep(delay_s)
-            await hear()
+            await learn_of_topic()
         assert (await commit).errors == (NONE,)
         assert await committed(under_test) == {("t", 0): 5}
-        assert len(under_test.commands) == (delay_s is None)  # it asks only if the news do not come by themselves
+        assert len(under_test.commands) == (delay_s is None)  # it asks only if the metadata do not arrive in time
 
     run(scenario)
 

@@ -223,13 +223,13 @@ def test_clients_that_wait_in_the_classic_group_are_told_to_join_the_new_one() -
         assert not any(waits.done() for waits in waiting)
         consumer = ConsumerClient(under_test)
         assert (await consumer.beat()).error is NONE
-        told = []
+        errors = []
         for client, waits in zip((new, newer), waiting, strict=True):
             joined = await waits
             assert (joined.error, joined.leader, joined.protocol_name) == (NONE, "", "range")  # an error would be shown
             client.member_id, client.epoch = joined.member_id, joined.generation_id
-            told.append((await under_test.coordinator.sync(sync_of(client, joined, {}))).error)
-        assert told == [ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS]
+            errors.append((await under_test.coordinator.sync(sync_of(client, joined, {}))).error)
+        assert errors == [ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS]
         (described,) = await under_test.coordinator.consumer_group_describe([GROUP])
         # A client that had no member id yet might not have learned it, and joins as another member.
         classic = {first.member_id, newer.member_id}
@@ -266,8 +266,8 @@ def test_members_of_both_protocols_commit_offsets_and_only_under_their_epoch() -
             later = replace(request, generation_or_member_epoch=client.epoch + 1)
             stale = ErrorCode.STALE_MEMBER_EPOCH if isinstance(client, ConsumerClient) else ErrorCode.ILLEGAL_GENERATION
             assert set((await coordinator.commit_offsets(later)).errors) == {stale}
-        stranger = commit_request(GROUP, {("t", 0): 1}, generation=1, member_id="stranger")
-        assert (await coordinator.commit_offsets(stranger)).errors == (ErrorCode.UNKNOWN_MEMBER_ID,)
+        unknown = commit_request(GROUP, {("t", 0): 1}, generation=1, member_id="unknown")
+        assert (await coordinator.commit_offsets(unknown)).errors == (ErrorCode.UNKNOWN_MEMBER_ID,)
         await stop(clients)
 
     run(scenario)
@@ -387,10 +387,10 @@ def test_groups_that_stay_classic(changes: dict[str, Any], shares: list[bytes], 
         if others:
             joined = [await coordinator.join(replace(requests[0], member_id=joined[0].member_id))]
             joined += [await other for other in others]
-        told = {result.member_id: share for result, share in zip(joined, shares, strict=True)}
+        assignments = {result.member_id: share for result, share in zip(joined, shares, strict=True)}
         (leader,) = (place for place, result in enumerate(joined) if result.leader == result.member_id)
         clients[leader].member_id, clients[leader].epoch = joined[leader].member_id, joined[leader].generation_id
-        await coordinator.sync(sync_of(clients[leader], joined[leader], told))
+        await coordinator.sync(sync_of(clients[leader], joined[leader], assignments))
         result = await ConsumerClient(under_test).beat()
         assert result.error is ErrorCode.GROUP_ID_NOT_FOUND
         assert reason in result.message

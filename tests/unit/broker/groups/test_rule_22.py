@@ -86,8 +86,10 @@ def test_rule_22_a_new_coordinator_goes_on_with_the_assignment_of_the_log() -> N
     results = stable(shell, 3)
     before = {member.member_id: member.assignment for member in shell.group.described().members}
     shell.reload()
-    told = {result.member_id: shell.sync(sync(result, {"client-1": b"?"})).response.assignment for result in results}
-    assert told == before
+    assignments = {
+        result.member_id: shell.sync(sync(result, {"client-1": b"?"})).response.assignment for result in results
+    }
+    assert assignments == before
     again = shell.join(join(results[0].member_id))
     others = [shell.join(join(result.member_id)) for result in results[1:]]
     assert again.response.generation_id == results[0].generation_id + 1

@@ -20,7 +20,7 @@ from harness.coordinator import (
 from harness.virtual_loop import run_virtual
 from klamm.broker.coordination.client_connection import ClientConnection
 from klamm.broker.groups.group_request import LeaveRequest, LeavingMember, OffsetFetchRequest
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import ProducerEpoch, ProducerId, TopicId
 
@@ -303,7 +303,7 @@ async def error_of(under_test: CoordinatorUnderTest, transaction: ProducerTransa
 
 
 @pytest.mark.parametrize(
-    ("answered", "told", "told_older_clients"),
+    ("answered", "expected", "expected_of_older_clients"),
     [
         (ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE, ErrorCode.INVALID_TXN_STATE),
         (ErrorCode.CONCURRENT_TRANSACTIONS,) * 3,
@@ -314,7 +314,7 @@ async def error_of(under_test: CoordinatorUnderTest, transaction: ProducerTransa
     ],
 )
 def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset(
-    answered: ErrorCode, told: ErrorCode, told_older_clients: ErrorCode
+    answered: ErrorCode, expected: ErrorCode, expected_of_older_clients: ErrorCode
 ) -> None:
     asked: list[Any] = []
 
@@ -323,16 +323,16 @@ def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset
         return answered
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        consent = under_test.log.membership
-        under_test.log.membership = result
+        consent = under_test.log.verifier
+        under_test.log.verifier = result
         older = ProducerTransaction("id", adds_partitions=False, knows_abortable=False)
-        assert await error_of(under_test) is told
-        assert await error_of(under_test, older) is told_older_clients
+        assert await error_of(under_test) is expected
+        assert await error_of(under_test, older) is expected_of_older_clients
         assert asked == [(each, ProducerId(7), ProducerEpoch(0)) for each in (TRANSACTION, older)]
         assert await under_test.coordinator.list_groups((), ()) == (NONE, [])
-        under_test.log.membership = consent
+        under_test.log.verifier = consent
         assert await error_of(under_test) is NONE
-        under_test.log.membership = result
+        under_test.log.verifier = result
         assert await error_of(under_test) is NONE  # the log shows that the transaction is open
 
     run(scenario)
@@ -344,7 +344,7 @@ def test_t34_nothing_is_written_if_the_transaction_ends_while_its_coordinator_is
             await end(under_test, commits=False)
             return NONE
 
-        under_test.log.membership = slow
+        under_test.log.verifier = slow
         request = transactional(commit_request("g", {("t", 0): 5}))
         result = await under_test.coordinator.commit_transaction_offsets(request)
         assert result.errors == (ErrorCode.INVALID_PRODUCER_EPOCH,)
@@ -359,7 +359,7 @@ def test_a_commit_that_asks_the_coordinator_of_its_transaction_is_told_when_the_
             await asyncio.Event().wait()
             return NONE
 
-        under_test.log.membership = never
+        under_test.log.verifier = never
         request = transactional(commit_request("g", {("t", 0): 5}))
         commit = asyncio.create_task(under_test.coordinator.commit_transaction_offsets(request))
         await asyncio.sleep(0.1)

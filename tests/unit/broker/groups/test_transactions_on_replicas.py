@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.coordinator import commit_request, end_marker, fetch_request, transactional
 from harness.kafka_listener import OneBroker
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
-from klamm.broker.replication.transactions.membership import MembershipQuestion
+from klamm.broker.replication.transactions.verification import VerificationRequest
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, TopicPartition
 
@@ -20,17 +20,17 @@ class Coordinator:
     """Answers for the coordinator of all transactions."""
 
     def __init__(self) -> None:
-        self.questions: list[MembershipQuestion] = []
+        self.questions: list[VerificationRequest] = []
         self.response = NONE
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
         self.questions.append(question)
         return [self.response] * len(question.partitions)
 
 
 def test_t14_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_transaction(tmp_path: Path) -> None:
     async def main() -> None:
-        broker = OneBroker(tmp_path, membership=Coordinator())
+        broker = OneBroker(tmp_path, verifier=Coordinator())
         groups = broker.groups
         await broker.create_topic("t")
         await broker.create_topic(OFFSETS_TOPIC)
@@ -65,7 +65,7 @@ def test_t14_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_trans
 def test_a_producer_commits_offsets_in_one_transaction_after_another(tmp_path: Path) -> None:
     async def main() -> None:
         coordinator = Coordinator()
-        broker = OneBroker(tmp_path, membership=coordinator)
+        broker = OneBroker(tmp_path, verifier=coordinator)
         groups = broker.groups
         await broker.create_topic("t")
         await broker.create_topic(OFFSETS_TOPIC)

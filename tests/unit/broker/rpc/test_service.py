@@ -13,7 +13,7 @@ from klamm.broker.groups.group_request import OffsetCommitResult, TransactionOff
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.membership.config_description import ConfigSource, DescribedConfig, DescribedResource
 from klamm.broker.replication.partition_request import ProduceOutcome
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.broker.rpc import admin as grpc_admin
 from klamm.broker.rpc import service as broker_service
 from klamm.cluster.process import time_slice

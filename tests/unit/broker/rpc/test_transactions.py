@@ -58,7 +58,7 @@ async def latest(service: BrokerService, isolation_level: Any) -> int:
 def test_the_service_writes_and_reads_in_transactions(tmp_path: Path) -> None:
     async def main() -> None:
         coordinator = ObedientCoordinator()
-        broker = OneBroker(tmp_path, membership=coordinator)
+        broker = OneBroker(tmp_path, verifier=coordinator)
         await broker.create_topic("t")
         service = grpc_service(replica_manager=broker.replica_manager)
 
@@ -93,7 +93,7 @@ def test_the_service_writes_and_reads_in_transactions(tmp_path: Path) -> None:
 
 async def one_open_transaction(tmp_path: Path) -> OneBroker:
     """Producer 7 has written one batch to partition t-0, in a transaction that is still open."""
-    broker = OneBroker(tmp_path, membership=ObedientCoordinator())
+    broker = OneBroker(tmp_path, verifier=ObedientCoordinator())
     await broker.create_topic("t")
     written = await grpc_service(replica_manager=broker.replica_manager).Produce(request(7), CALL)
     assert written.partitions[0].error_code == ErrorCode.NONE

@@ -14,7 +14,7 @@ from harness.virtual_loop import VirtualClock, run_virtual
 from klamm.broker.coordination.batches import batch_size_bytes
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.keys import partition_of
-from klamm.broker.replication.transactions.membership import AddedPartition, MembershipQuestion
+from klamm.broker.replication.transactions.verification import AddedPartition, VerificationRequest
 from klamm.broker.transactions.config import TransactionConfig
 from klamm.broker.transactions.coordinator import TransactionCoordinator
 from klamm.broker.transactions.marker_writer import TRANSACTIONS_TOPIC
@@ -456,8 +456,8 @@ def test_leaders_are_told_which_partitions_belong_to_a_transaction() -> None:
         async def ask(epoch: int, *partitions: TransactionPartition, adds: bool = False, name: str = NAME) -> Any:
             named = [TopicPartition(topic, partition) for topic, partition, _ in partitions]
             topic_ids = [partition.topic_id for partition in partitions if partition.topic_id]
-            question = MembershipQuestion(name, producer.producer_id, ProducerEpoch(epoch), named, adds, topic_ids)
-            return list(await broker.coordinator.check_membership(question))
+            question = VerificationRequest(name, producer.producer_id, ProducerEpoch(epoch), named, adds, topic_ids)
+            return list(await broker.coordinator.verify_partitions(question))
 
         assert await ask(0, A, B) == [NONE, ErrorCode.INVALID_TXN_STATE]
         assert await ask(0, A, B, adds=True) == [NONE, NONE]
@@ -484,8 +484,8 @@ def test_t11_a_deposed_coordinator_says_yes_only_to_leaders_that_would_notice_th
         async def ask(last_marker: int | None, partition: int = 0) -> ErrorCode:
             known = None if last_marker is None else LeaderEpoch(last_marker)
             named = [TopicPartition("t", partition)]
-            question = MembershipQuestion(NAME, producer.producer_id, producer.producer_epoch, named, False, (), known)
-            (error,) = await broker.coordinator.check_membership(question)
+            question = VerificationRequest(NAME, producer.producer_id, producer.producer_epoch, named, False, (), known)
+            (error,) = await broker.coordinator.verify_partitions(question)
             return error
 
         assert [await ask(last_marker) for last_marker in (-1, 0)] == [NONE, NONE]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.replication.transactions.membership import MembershipQuestion
+from klamm.broker.replication.transactions.verification import VerificationRequest
 from klamm.broker.transactions.marker_sender import LeaderMarkerSender
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
 from klamm.broker.transactions.requests import TransactionPartition
@@ -40,7 +40,7 @@ class Leaders:
         self.on_response: Callable[[BrokerId], None] = lambda _: None
 
     async def check_partitions(
-        self, broker_id: BrokerId, question: MembershipQuestion, timeout_ms: int
+        self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
         raise AssertionError
 
@@ -88,7 +88,7 @@ class Sending:
         self.seen = replace(MetadataImage.empty(), first_leader_epoch=marker().coordinator_epoch)
         writer = MarkerWriter(self.leaders, self.end_group_transaction, lambda: self.seen)
         self.sender = LeaderMarkerSender(OWN, writer, self.leaders)
-        self.told: dict[str, list[ErrorCode]] = {}
+        self.results: dict[str, list[ErrorCode]] = {}
         self.follow()
 
     async def end_group_transaction(self, partition: int, written: TransactionMarker, *_: Any) -> ErrorCode:
@@ -103,9 +103,9 @@ class Sending:
     def send(
         self, transactional_id: str, *partitions: TransactionPartition, producer_id: int = 7, version: int = 2
     ) -> Any:
-        told = self.told.setdefault(transactional_id, [])
-        delivery = self.sender.send(transactional_id, marker(producer_id), version, partitions, told.append)
-        assert not told, "the coordinator is called from within its own call"
+        results = self.results.setdefault(transactional_id, [])
+        delivery = self.sender.send(transactional_id, marker(producer_id), version, partitions, results.append)
+        assert not results, "the coordinator is called from within its own call"
         return delivery
 
 
@@ -126,7 +126,7 @@ def test_markers_that_are_due_together_travel_in_one_request_to_each_leader() ->
         for number, topic in enumerate("abab"):
             it.send(f"t{number}", *(it.partition(topic, each) for each in range(3)), producer_id=number)
         await asyncio.sleep(1)
-        assert it.told == {f"t{number}": [ErrorCode.NONE] for number in range(4)}
+        assert it.results == {f"t{number}": [ErrorCode.NONE] for number in range(4)}
         assert sorted(it.leaders.requests) == [(2, 4), (3, 4)]
         assert len(set(it.leaders.written)) == len(it.leaders.written) == 12
 
@@ -137,7 +137,7 @@ def test_a_transaction_without_partitions_is_done() -> None:
     async def test(it: Sending) -> None:
         it.send("t")
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
 
     sending(test)
 
@@ -151,7 +151,7 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
         it.leaders.on_response = lose
         it.send("t", it.partition("a", 1))
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
         assert it.leaders.written == [(it.partition("a", 1), marker())] * 3
 
     sending(test)
@@ -174,11 +174,11 @@ def test_t6_it_never_gives_up_and_is_never_busy(error: ErrorCode) -> None:
         it.leaders.on_marker = lambda _: error
         it.send("t", it.partition("a", 1))
         await asyncio.sleep(600)
-        assert it.told == {"t": []}
+        assert it.results == {"t": []}
         assert 60 < len(it.leaders.requests) < 2_000  # in ten minutes
         it.leaders.on_marker = lambda _: ErrorCode.NONE
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
 
     sending(test)
 
@@ -192,13 +192,13 @@ def test_t6_a_partition_without_a_leader_is_waited_for_and_the_operator_is_told_
         it.follow()
         it.send("t", it.partition("single"))
         await asyncio.sleep(600)
-        assert (it.told, it.leaders.requests) == ({"t": []}, [])
-        (told,) = caplog.messages
-        assert told == "marker_waits transactional_id='t' partition=single-0 error=LEADER_NOT_AVAILABLE"
+        assert (it.results, it.leaders.requests) == ({"t": []}, [])
+        (warning,) = caplog.messages
+        assert warning == "marker_waits transactional_id='t' partition=single-0 error=LEADER_NOT_AVAILABLE"
         it.cluster.unfence(2)
         it.follow()
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
 
     sending(test)
 
@@ -215,7 +215,7 @@ def test_a_new_leader_is_asked_while_the_old_one_hangs() -> None:
         it.cluster.fence(2)
         it.follow()
         await asyncio.sleep(0.1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
         assert it.leaders.requests == [(2, 1), (3, 1)]
 
     sending(test)
@@ -239,9 +239,9 @@ def test_t14_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker
         it.cluster.fence(2)
         it.follow()
         await asyncio.sleep(1)
-        assert it.told == {"old": [], "new": [ErrorCode.NONE]}
+        assert it.results == {"old": [], "new": [ErrorCode.NONE]}
         await asyncio.sleep(1.1)
-        assert it.told == {"old": [ErrorCode.NONE], "new": [ErrorCode.NONE]}
+        assert it.results == {"old": [ErrorCode.NONE], "new": [ErrorCode.NONE]}
         assert it.leaders.leader_epochs == [0, None, 1, None]
 
     sending(test)
@@ -252,10 +252,10 @@ def test_t6_a_leader_that_has_not_heard_of_a_new_coordinator_gets_the_marker_aga
         it.seen, late = MetadataImage.empty(), it.seen
         it.send("t", it.partition("a", 0))
         await asyncio.sleep(1)
-        assert (it.told, it.leaders.written) == ({"t": []}, [])
+        assert (it.results, it.leaders.written) == ({"t": []}, [])
         it.seen = late
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
 
     sending(test)
 
@@ -270,11 +270,11 @@ def test_t16_a_partition_is_left_out_only_if_its_topic_id_is_gone() -> None:
         it.cluster.create_topic("a", assignments=[(1, 2, 3), (2, 3, 1)])
         it.follow()
         await asyncio.sleep(1)
-        assert it.told == {"t": []}, "the other topic is still there"
+        assert it.results == {"t": []}, "the other topic is still there"
         it.leaders.on_marker = lambda _: ErrorCode.NONE
         it.send("named", TransactionPartition("a", 1), TransactionPartition("gone", 0), TransactionPartition("a", 2))
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE], "named": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE], "named": [ErrorCode.NONE]}
         assert {partition for partition, _ in it.leaders.written} == {
             it.partition("b", 1),
             TransactionPartition("a", 1),  # of the new topic: only its name was known
@@ -290,7 +290,7 @@ def test_a_fenced_coordinator_is_told_so_once_and_sends_nothing_more() -> None:
         await asyncio.sleep(1)
         sent = len(it.leaders.requests)
         await asyncio.sleep(60)
-        assert it.told == {"t": [ErrorCode.TRANSACTION_COORDINATOR_FENCED]}
+        assert it.results == {"t": [ErrorCode.TRANSACTION_COORDINATOR_FENCED]}
         assert len(it.leaders.requests) == sent
 
     sending(test)
@@ -301,7 +301,7 @@ def test_a_partition_that_a_later_epoch_has_reached_is_settled() -> None:
         it.leaders.on_marker = lambda _: ErrorCode.INVALID_PRODUCER_EPOCH
         it.send("t", it.partition("a", 1))
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
 
     sending(test)
 
@@ -317,7 +317,7 @@ def test_nobody_is_told_after_a_cancellation() -> None:
         under_way.cancel()
         sent = len(it.leaders.requests)
         await asyncio.sleep(60)
-        assert not any(it.told.values())
+        assert not any(it.results.values())
         assert len(it.leaders.requests) == sent
 
     sending(test)
@@ -334,7 +334,7 @@ def test_a_partition_that_is_not_replicated_holds_up_no_other() -> None:
         it.send("free", it.partition("b", 1), producer_id=8)
         await asyncio.sleep(0.001)
         assert it.leaders.requests[:2] == [(2, 1), (2, 2)]
-        assert it.told["free"] == [ErrorCode.NONE]
+        assert it.results["free"] == [ErrorCode.NONE]
 
     sending(test)
 
@@ -345,7 +345,7 @@ def test_offsets_go_to_the_group_coordinator_and_local_partitions_need_no_networ
         it.follow()
         it.send("t", it.partition("__consumer_offsets"), it.partition("a"))
         await asyncio.sleep(1)
-        assert it.told == {"t": [ErrorCode.NONE]}
+        assert it.results == {"t": [ErrorCode.NONE]}
         assert {each.topic for each, _ in it.leaders.written} == {"__consumer_offsets", "a"}
         assert not it.leaders.requests
 
@@ -389,7 +389,7 @@ def test_t6_t16_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: 
                 it.cluster.unfence(broker)
         it.follow()
         await asyncio.sleep(600)
-        assert it.told == {str(number): [ErrorCode.NONE] for number in range(30)}
+        assert it.results == {str(number): [ErrorCode.NONE] for number in range(30)}
         assert set(it.leaders.written) == expected
 
     sending(test)

@@ -14,7 +14,7 @@ import grpc.aio
 import pytest
 from harness.fake_controllers import until
 from harness.metadata_cluster import cluster_of
-from klamm.broker.replication.transactions.membership import AddedPartition, MembershipQuestion
+from klamm.broker.replication.transactions.verification import AddedPartition, VerificationRequest
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
 from klamm.broker.transactions.peers import GrpcPeers
 from klamm.broker.transactions.requests import TransactionPartition
@@ -42,14 +42,14 @@ class Broker:
     """The other broker: it notes what it is asked, and refuses partition 1 of every topic."""
 
     def __init__(self) -> None:
-        self.questions: list[MembershipQuestion] = []
+        self.questions: list[VerificationRequest] = []
         self.markers: list[tuple[Any, ...]] = []
         self.added: list[tuple[Any, ...]] = []
         self.asked = asyncio.Event()
         self.hangs = False
         self.fails = False
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
         self.questions.append(question)
         self.asked.set()
         if self.fails:
@@ -122,10 +122,10 @@ def peers(
     asyncio.run(main())
 
 
-def question(partitions: int = 3) -> MembershipQuestion:
+def question(partitions: int = 3) -> VerificationRequest:
     wanted = [TopicPartition("a", number) for number in range(partitions)]
     topic_ids = (None, *[TopicId(int=9)] * (partitions - 1))
-    return MembershipQuestion("t", ProducerId(2**40), ProducerEpoch(4), wanted, True, topic_ids, LeaderEpoch(3))
+    return VerificationRequest("t", ProducerId(2**40), ProducerEpoch(4), wanted, True, topic_ids, LeaderEpoch(3))
 
 
 def test_a_question_and_its_answer_arrive_as_they_were() -> None:
@@ -169,10 +169,10 @@ def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
         with pytest.raises(NetworkError, match="its log says more"):
             await client.check_partitions(PEER, question(), 10_000)
         link = client._links[PEER]
-        assert link.conversation is not None
-        link.conversation._call.cancel()
+        assert link.stream is not None
+        link.stream._call.cancel()
         broker.fails = False
-        await until(lambda: link.conversation is None or link.conversation.has_ended)
+        await until(lambda: link.stream is None or link.stream.has_ended)
         assert len(await client.check_partitions(PEER, question(), 10_000)) == 3
 
     peers(test)

@@ -42,7 +42,7 @@ class Process:
 
     def disconnect(self, session: ProducerSession, *, silent_ms: int = 0) -> None:
         """`silent_ms`: the last heartbeat was so long ago."""
-        session.heard_ms = self.one.clock.now_ms - silent_ms
+        session.last_heartbeat_ms = self.one.clock.now_ms - silent_ms
         self.one.transaction.disconnect(session, self.one.clock.now_ms)
 
     def begin(self) -> None:

@@ -86,10 +86,10 @@ def test_no_more_member_ids_are_kept_than_the_group_may_have_members() -> None:
 
 def test_an_unknown_member_id_is_refused() -> None:
     shell = Shell()
-    refused = shell.join(join("stranger"))
-    assert (refused.response.error, refused.response.member_id) == (ErrorCode.UNKNOWN_MEMBER_ID, "stranger")
+    refused = shell.join(join("unknown"))
+    assert (refused.response.error, refused.response.member_id) == (ErrorCode.UNKNOWN_MEMBER_ID, "unknown")
     stable(shell, 1)
-    assert shell.join(join("stranger")).response.error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert shell.join(join("unknown")).response.error is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 @pytest.mark.parametrize("session_ms", [5_999, 1_800_001, 0, -1])
@@ -498,7 +498,7 @@ def test_many_leave_at_once_each_by_its_own_name() -> None:
             ("", "i-2"),
             ("", "i-9"),
             ("", None),
-            ("stranger", None),
+            ("unknown", None),
             (pending, None),
             (leader.member_id, "i-9"),
         )
@@ -519,7 +519,7 @@ def test_who_waits_to_join_is_told_when_an_administrator_takes_it_out() -> None:
 
 
 def test_leaving_an_empty_group() -> None:
-    result = Shell().leave(leave(("stranger", None))).response
+    result = Shell().leave(leave(("unknown", None))).response
     assert [error for _, error in result.members] == [ErrorCode.UNKNOWN_MEMBER_ID]
 
 
@@ -529,7 +529,7 @@ def test_leaving_an_empty_group() -> None:
 def test_syncs_are_checked() -> None:
     shell = Shell()
     (leader,) = stable(shell, 1)
-    assert shell.sync(sync(leader, member_id="stranger")).response.error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert shell.sync(sync(leader, member_id="unknown")).response.error is ErrorCode.UNKNOWN_MEMBER_ID
     assert shell.sync(sync(leader, generation_id=9)).response.error is ErrorCode.ILLEGAL_GENERATION
     inconsistent = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     assert shell.sync(sync(leader, protocol_type="connect")).response.error is inconsistent
@@ -543,13 +543,13 @@ def test_members_that_the_leader_leaves_out_get_nothing() -> None:
     stable(shell, 2)
     leader, follower = rejoin(shell)
     waits = shell.sync(sync(follower))
-    shell.sync(sync(leader, {leader.member_id: b"all", "stranger": b"?"}))
+    shell.sync(sync(leader, {leader.member_id: b"all", "unknown": b"?"}))
     shell.commit()
     assert (waits.response.error, waits.response.assignment) == (NONE, b"")
 
 
 @pytest.mark.parametrize(
-    ("error", "told"),
+    ("error", "expected"),
     [
         (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.COORDINATOR_NOT_AVAILABLE),
         (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.COORDINATOR_NOT_AVAILABLE),
@@ -558,11 +558,11 @@ def test_members_that_the_leader_leaves_out_get_nothing() -> None:
         (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_an_assignment_that_cannot_be_written_is_made_anew(error: ErrorCode, told: ErrorCode) -> None:
+def test_an_assignment_that_cannot_be_written_is_made_anew(error: ErrorCode, expected: ErrorCode) -> None:
     shell = Shell()
     leader = new_member(shell).response
     shell.refuse_next(error)
-    assert shell.sync(sync(leader, {leader.member_id: b"all"})).response.error is told
+    assert shell.sync(sync(leader, {leader.member_id: b"all"})).response.error is expected
     assert shell.group.state is GroupState.PREPARING_REBALANCE
     again = shell.join(join(leader.member_id)).response
     assert again.generation_id == leader.generation_id + 1
@@ -591,7 +591,7 @@ def test_members_commit_under_their_generation() -> None:
     (leader,) = stable(shell, 1)
     assert check_commit(shell, 1, leader.member_id) is NONE
     assert check_commit(shell, 0, leader.member_id) is ErrorCode.ILLEGAL_GENERATION
-    assert check_commit(shell, 1, "stranger") is ErrorCode.UNKNOWN_MEMBER_ID
+    assert check_commit(shell, 1, "unknown") is ErrorCode.UNKNOWN_MEMBER_ID
     assert check_commit(shell, 1, leader.member_id, "i-1") is ErrorCode.UNKNOWN_MEMBER_ID
 
 

@@ -160,8 +160,8 @@ def test_a_rebalance_goes_on_without_a_static_member_that_is_late_but_keeps_its_
     leader, static = stable(shell, 1, static=1, **changes)
     waits = shell.join(join(leader.member_id, **changes))
     shell.advance(SESSION_MS // 2)
-    told = [member.member_id for member in waits.response.members]
-    assert told == [leader.member_id, static.member_id]
+    listed = [member.member_id for member in waits.response.members]
+    assert listed == [leader.member_id, static.member_id]
     settle(shell, [waits.response])
     assert shell.group.state is GroupState.STABLE
 
@@ -177,8 +177,8 @@ def test_a_member_id_that_could_not_be_written(written: bool) -> None:
         shell.fail(ErrorCode.REQUEST_TIMED_OUT)
     assert back.response.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert (back.response.member_id, back.response.generation_id) == ("", static.generation_id)
-    told = shell.heartbeat(static, group_instance_id="i-1")
-    assert told is (ErrorCode.FENCED_INSTANCE_ID if written else NONE), "the log decides who it is"
+    error = shell.heartbeat(static, group_instance_id="i-1")
+    assert error is (ErrorCode.FENCED_INSTANCE_ID if written else NONE), "the log decides who it is"
     again = come_back(shell, "i-1")
     shell.commit()
     assert again.response.error is NONE

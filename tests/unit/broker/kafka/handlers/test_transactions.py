@@ -23,7 +23,7 @@ FETCH_VERSIONS = versions_of("fetch")
 def run(tmp_path: Path, test: Any) -> None:
     async def main() -> None:
         coordinator = ObedientCoordinator()
-        async with one_broker(tmp_path, membership=coordinator) as (broker, served), served.client() as client:
+        async with one_broker(tmp_path, verifier=coordinator) as (broker, served), served.client() as client:
             await broker.create_topic("t")
             await test(broker, client, coordinator)
 

@@ -11,7 +11,7 @@ import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.joins import RESPONSE_TIMEOUT_SECONDS
-from klamm.broker.replication.transactions.membership import AddedPartition, MembershipQuestion, ProducerTransaction
+from klamm.broker.replication.transactions.verification import AddedPartition, ProducerTransaction, VerificationRequest
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from simulator.worlds.transactional_replicas import V1, V2, TransactionalReplicas
@@ -44,10 +44,10 @@ def tell(
     cluster: TransactionalReplicas, *, decision: int, coordinator_epoch: int = 3, producer: int = 7, epoch: int = 0
 ) -> None:
     """The coordinator tells the leader that the partition belongs to a transaction."""
-    told = AddedPartition(ProducerId(producer), ProducerEpoch(epoch), LeaderEpoch(coordinator_epoch), decision)
+    notice = AddedPartition(ProducerId(producer), ProducerEpoch(epoch), LeaderEpoch(coordinator_epoch), decision)
     manager = cluster.brokers[BrokerId(1)].manager
     assert manager is not None
-    manager.appender.partition_added(PARTITION, cluster.image.topics["t"].topic_id, told)
+    manager.appender.partition_added(PARTITION, cluster.image.topics["t"].topic_id, notice)
 
 
 def test_only_the_first_batch_of_a_transaction_waits_for_the_coordinator() -> None:
@@ -56,12 +56,12 @@ def test_only_the_first_batch_of_a_transaction_waits_for_the_coordinator() -> No
         assert offsets == [0, 1, 2]
         topic_ids = (cluster.image.topics["t"].topic_id,)
         assert cluster.coordinator.questions == [
-            MembershipQuestion("id", ProducerId(7), ProducerEpoch(0), (PARTITION,), True, topic_ids, LeaderEpoch(-1))
+            VerificationRequest("id", ProducerId(7), ProducerEpoch(0), (PARTITION,), True, topic_ids, LeaderEpoch(-1))
         ]
         assert await cluster.mark(1) is ErrorCode.NONE
         assert (await cluster.send(1, 0, epoch=1, transaction=V1)).base_offset == 4
         assert cluster.coordinator.questions[1:] == [
-            MembershipQuestion("id", ProducerId(7), ProducerEpoch(1), (PARTITION,), False, topic_ids, LeaderEpoch(0))
+            VerificationRequest("id", ProducerId(7), ProducerEpoch(1), (PARTITION,), False, topic_ids, LeaderEpoch(0))
         ]
 
     simulated(test)

@@ -1,5 +1,5 @@
-"""All that one broker does for transactions: its coordinator, the markers that it sends and writes, and the questions
-that it asks other coordinators and answers.
+"""Puts together all that one broker does for transactions: its coordinator, the markers that it sends and writes, and
+the verification of partitions. The gRPC service for other brokers is in `service.py`.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from ...proto.identifiers import BrokerId
 from ...proto.transport.node_network import TCP, NodeNetwork
 from ..coordination.state_log import StateLogs
 from ..coordination.state_topic import Submit
-from ..replication.transactions.membership import MembershipQuestion
+from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
 from .coordinator import TransactionCoordinator
 from .marker_sender import LeaderMarkerSender
 from .marker_writer import EndGroupTransaction, MarkerAppender, MarkerWriter
-from .membership_client import MembershipClient
 from .peers import GrpcPeers
 from .producer_id_supply import ProducerIdSource
 from .service import TransactionsServicer
+from .verification_client import VerificationClient
 
 
-class TransactionServices:
+class TransactionSubsystem:
     """Lives on the broker's event loop. Call `build` before anything else."""
 
     def __init__(
@@ -35,12 +35,12 @@ class TransactionServices:
         self._image = image
         self._peers = GrpcPeers(image, network)
         # The replicas need this one, and the others need the replicas.
-        self.membership = MembershipClient(
-            broker_id=broker_id, coordinator=self._check_membership, peers=self._peers, image=image, clock=clock
+        self.verifier = VerificationClient(
+            broker_id=broker_id, coordinator=self._verify_partitions, peers=self._peers, image=image, clock=clock
         )
 
-    async def _check_membership(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
-        return await self.coordinator.check_membership(question)
+    async def _verify_partitions(self, question: VerificationRequest) -> Sequence[ErrorCode]:
+        return await self.coordinator.verify_partitions(question)
 
     def build(
         self,
@@ -66,7 +66,7 @@ class TransactionServices:
             producer_ids=producer_ids,
             markers=self._sender,
         )
-        self.servicer = TransactionsServicer(self.coordinator.check_membership, self.writer)
+        self.servicer = TransactionsServicer(self.coordinator.verify_partitions, self.writer)
 
     async def on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
         """Acts on a change, after the replica manager did."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.replication.transactions.membership import ProducerTransaction
+from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.proto.errors import ErrorCode
 
 V10 = ProducerTransaction("id", adds_partitions=False, knows_abortable=False)
@@ -27,5 +27,5 @@ V12 = ProducerTransaction("id")
 def test_t26_errors_of_the_coordinator_become_those_that_a_producer_understands(
     response: str, v10: str, v11: str, v12: str
 ) -> None:
-    told = [transaction.produce_error(ErrorCode[response]).name for transaction in (V10, V11, V12)]
-    assert told == [v10, v11, v12]
+    errors = [transaction.produce_error(ErrorCode[response]).name for transaction in (V10, V11, V12)]
+    assert errors == [v10, v11, v12]

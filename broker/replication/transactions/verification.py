@@ -1,7 +1,8 @@
-"""Whether a partition belongs to a producer's transaction: what a leader asks the coordinator before the first batch.
+"""Transaction verification (KIP-890): before a producer's first batch, a leader asks the coordinator whether the
+partition belongs to the transaction.
 
-Without this question, a batch that was under way for long could open a transaction that nobody ever ends
-(KAFKA-14402). Pure; `broker/transactions/` asks the question.
+Without it, a delayed batch could open a transaction that nobody ever ends (KAFKA-14402). Pure; `broker/transactions/`
+sends the request.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from ....proto.errors import ErrorCode, InvalidProducerIdMappingError
 from ....proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, Buffer, parse_header
 
-_TOLD_TO_ALL: Final = frozenset(
+_KNOWN_TO_ALL_VERSIONS: Final = frozenset(
     {ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING, ErrorCode.NOT_LEADER_OR_FOLLOWER}
 )
 
@@ -31,7 +32,7 @@ class ProducerTransaction(NamedTuple):
             return ErrorCode.TRANSACTION_ABORTABLE if self.knows_abortable else error
         if error is ErrorCode.PRODUCER_FENCED:
             return ErrorCode.INVALID_PRODUCER_EPOCH
-        if error in _TOLD_TO_ALL or (error is ErrorCode.CONCURRENT_TRANSACTIONS and self.adds_partitions):
+        if error in _KNOWN_TO_ALL_VERSIONS or (error is ErrorCode.CONCURRENT_TRANSACTIONS and self.adds_partitions):
             return error
         return ErrorCode.NOT_ENOUGH_REPLICAS  # every client sends the batch again, and does not look for another leader
 
@@ -62,7 +63,7 @@ def writer_of(batches: Iterable[Buffer], transaction: ProducerTransaction) -> Tr
     return TransactionWriter(transaction, ProducerId(producer_id), ProducerEpoch(producer_epoch))
 
 
-class MembershipQuestion(NamedTuple):
+class VerificationRequest(NamedTuple):
     """Do these partitions belong to the open transaction of this producer?"""
 
     transactional_id: str
@@ -87,10 +88,10 @@ class AddedPartition(NamedTuple):
     """Above the `TransactionMarker.decision` of earlier markers, and not above that of later ones."""
 
 
-class MembershipChecker(Protocol):
+class TransactionVerifier(Protocol):
     """Asks the coordinator of the transactional id, on whichever broker it is."""
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
         """One error for each partition: NONE if it belongs to the transaction. Never raises.
 
         INVALID_TXN_STATE: the partition does not belong to it, or no transaction is open. INVALID_PRODUCER_EPOCH: a

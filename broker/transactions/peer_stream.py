@@ -23,11 +23,11 @@ from ...proto.transactions_pb2 import TransactionRequest, TransactionResponse
 
 logger = logging.getLogger(__name__)
 
-UNDER_WAY_MAX: Final = 1_000
+IN_FLIGHT_MAX: Final = 1_000
 """While this many requests of one stream are being served, it is not read, and gRPC holds its sender back."""
 
 
-class Conversation:
+class PeerStream:
     """The end of the broker that asks. Lives on one event loop; once it `has_ended`, open another."""
 
     def __init__(self, call: Any) -> None:
@@ -36,7 +36,7 @@ class Conversation:
         self._numbers = count(1)
         self._waiting: dict[int, asyncio.Future[TransactionResponse]] = {}
         self._unsent: list[TransactionRequest] = []
-        self._news = asyncio.Event()
+        self._has_unsent = asyncio.Event()
         self._failure: NetworkError | None = None
         self._tasks = asyncio.create_task(self._read()), asyncio.create_task(self._write())
 
@@ -56,7 +56,7 @@ class Conversation:
         result: asyncio.Future[TransactionResponse] = asyncio.get_running_loop().create_future()
         self._waiting[request.number] = result
         self._unsent.append(request)
-        self._news.set()
+        self._has_unsent.set()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await result
@@ -69,14 +69,14 @@ class Conversation:
         """Sends a request that has no response. It is lost if the stream has ended."""
         if self._failure is None:
             self._unsent.append(request)
-            self._news.set()
+            self._has_unsent.set()
 
     async def _write(self) -> None:
         """Ends at the first failure, which the reader will see, too."""
         try:
             while True:
-                await self._news.wait()
-                self._news.clear()
+                await self._has_unsent.wait()
+                self._has_unsent.clear()
                 unsent, self._unsent = self._unsent, []
                 for request in unsent:
                     await self._call.write(request)
@@ -122,11 +122,11 @@ class ServerStream(Protocol):
     async def write(self, response: TransactionResponse, /) -> None: ...
 
 
-class ConversationServer:
+class PeerStreamServer:
     """Serves the streams of all brokers that ask this one."""
 
-    def __init__(self, result: Callable[[TransactionRequest], Awaitable[TransactionResponse]]) -> None:
-        self._response = result
+    def __init__(self, respond: Callable[[TransactionRequest], Awaitable[TransactionResponse]]) -> None:
+        self._respond = respond
         self._closing = asyncio.Event()
 
     def close(self) -> None:
@@ -135,28 +135,28 @@ class ConversationServer:
 
     async def serve(self, stream: ServerStream) -> None:
         """Returns when the stream has ended."""
-        under_way: set[asyncio.Task[None]] = set()
-        ends = asyncio.create_task(self._read(stream, under_way)), asyncio.create_task(self._closing.wait())
+        in_flight: set[asyncio.Task[None]] = set()
+        ends = asyncio.create_task(self._read(stream, in_flight)), asyncio.create_task(self._closing.wait())
         try:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            tasks = *ends, *under_way
+            tasks = *ends, *in_flight
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _read(self, stream: ServerStream, under_way: set[asyncio.Task[None]]) -> None:
+    async def _read(self, stream: ServerStream, in_flight: set[asyncio.Task[None]]) -> None:
         writing = asyncio.Lock()  # gRPC takes one message at a time
         while isinstance(request := await stream.read(), TransactionRequest):
             task = asyncio.create_task(self._reply(stream, request, writing))
-            under_way.add(task)
-            task.add_done_callback(under_way.discard)
-            if len(under_way) >= UNDER_WAY_MAX:
-                await asyncio.wait(under_way, return_when=asyncio.FIRST_COMPLETED)
+            in_flight.add(task)
+            task.add_done_callback(in_flight.discard)
+            if len(in_flight) >= IN_FLIGHT_MAX:
+                await asyncio.wait(in_flight, return_when=asyncio.FIRST_COMPLETED)
 
     async def _reply(self, stream: ServerStream, request: TransactionRequest, writing: asyncio.Lock) -> None:
         try:
-            response = await self._response(request)
+            response = await self._respond(request)
         except Exception:  # outermost: the other broker would wait in vain
             logger.exception("transaction_request_failed content=%s", request.WhichOneof("content"))
             response = TransactionResponse(problem="the broker failed on this request; its log says more")

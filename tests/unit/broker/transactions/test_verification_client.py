@@ -10,23 +10,23 @@ import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
 from klamm.broker.coordination.keys import partition_of
-from klamm.broker.replication.transactions.membership import MembershipQuestion
+from klamm.broker.replication.transactions.verification import VerificationRequest
 from klamm.broker.transactions.marker_writer import EndedTransaction
-from klamm.broker.transactions.membership_client import BUSY_MS_MAX, WAIT_MS_MAX, MembershipClient
+from klamm.broker.transactions.verification_client import BUSY_MS_MAX, WAIT_MS_MAX, VerificationClient
 from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, ProducerEpoch, ProducerId, TopicPartition
 
 OWN = BrokerId(1)
-Response = Callable[[MembershipQuestion], Awaitable[Sequence[ErrorCode]]]
+Response = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
 
 
-def question(epoch: int = 0, transactional_id: str = "t", partitions: int = 2) -> MembershipQuestion:
+def question(epoch: int = 0, transactional_id: str = "t", partitions: int = 2) -> VerificationRequest:
     wanted = [TopicPartition("a", number) for number in range(partitions)]
-    return MembershipQuestion(transactional_id, ProducerId(7), ProducerEpoch(epoch), wanted, True)
+    return VerificationRequest(transactional_id, ProducerId(7), ProducerEpoch(epoch), wanted, True)
 
 
 def answering(*errors: ErrorCode) -> Response:
-    async def result(asked: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def result(asked: VerificationRequest) -> Sequence[ErrorCode]:
         return errors if len(errors) == len(asked.partitions) else errors[:1] * len(asked.partitions)
 
     return result
@@ -40,7 +40,7 @@ class Asking:
         self.cluster = cluster
         self.asked: list[BrokerId] = []
         self.response: Response = answering(ErrorCode.NONE)
-        self.client = MembershipClient(
+        self.client = VerificationClient(
             broker_id=OWN,
             coordinator=lambda asked: self.ask(OWN, asked),
             peers=self,
@@ -48,7 +48,7 @@ class Asking:
             clock=self.clock,
         )
 
-    async def ask(self, broker_id: BrokerId, asked: MembershipQuestion) -> Sequence[ErrorCode]:
+    async def ask(self, broker_id: BrokerId, asked: VerificationRequest) -> Sequence[ErrorCode]:
         self.asked.append(broker_id)
         topic = self.cluster.image.topics["__transaction_state"]
         if topic.partitions[partition_of(asked.transactional_id, len(topic.partitions))].leader != broker_id:
@@ -56,7 +56,7 @@ class Asking:
         return await self.response(asked)
 
     async def check_partitions(
-        self, broker_id: BrokerId, asked: MembershipQuestion, timeout_ms: int
+        self, broker_id: BrokerId, asked: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
         assert broker_id != OWN, "it asks itself over the network"
         return await self.ask(broker_id, asked)
@@ -92,7 +92,7 @@ def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_bro
 
 
 @pytest.mark.parametrize(
-    ("error", "told"),
+    ("error", "expected"),
     [
         (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH),
         (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_EPOCH),
@@ -100,17 +100,17 @@ def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_bro
         (ErrorCode.TRANSACTION_ABORTABLE, ErrorCode.INVALID_TXN_STATE),
     ],
 )
-def test_t26_a_decision_is_told_at_once_in_the_words_of_produce(error: ErrorCode, told: ErrorCode) -> None:
+def test_t26_a_decision_is_told_at_once_in_the_words_of_produce(error: ErrorCode, expected: ErrorCode) -> None:
     async def test(it: Asking) -> None:
         it.response = answering(error)
-        assert await it.client.check(question()) == [told] * 2
+        assert await it.client.check(question()) == [expected] * 2
         assert len(it.asked) == 1
 
     asking(test)
 
 
 @pytest.mark.parametrize(
-    ("error", "told", "limit_ms"),
+    ("error", "expected", "limit_ms"),
     [
         (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.CONCURRENT_TRANSACTIONS, BUSY_MS_MAX),
         (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_ENOUGH_REPLICAS, WAIT_MS_MAX),
@@ -119,18 +119,18 @@ def test_t26_a_decision_is_told_at_once_in_the_words_of_produce(error: ErrorCode
     ],
 )
 def test_v6_an_error_that_may_pass_is_waited_out_within_bounds(
-    error: ErrorCode, told: ErrorCode, limit_ms: int
+    error: ErrorCode, expected: ErrorCode, limit_ms: int
 ) -> None:
     async def test(it: Asking) -> None:
         it.response = answering(error)
         began_ms = it.clock.monotonic_ms()
-        assert await it.client.check(question()) == [told] * 2
+        assert await it.client.check(question()) == [expected] * 2
         assert it.clock.monotonic_ms() - began_ms <= limit_ms
         assert 2 < len(it.asked) < 10
 
         asked = len(it.asked)
 
-        async def later(about: MembershipQuestion) -> Sequence[ErrorCode]:
+        async def later(about: VerificationRequest) -> Sequence[ErrorCode]:
             passed = len(it.asked) > asked + 2
             return [ErrorCode.NONE if passed else error] * len(about.partitions)
 
@@ -142,11 +142,11 @@ def test_v6_an_error_that_may_pass_is_waited_out_within_bounds(
 
 def test_a_coordinator_that_hangs_or_is_cut_off_is_given_up_in_time() -> None:
     async def test(it: Asking) -> None:
-        async def hang(_: MembershipQuestion) -> Sequence[ErrorCode]:
+        async def hang(_: VerificationRequest) -> Sequence[ErrorCode]:
             await asyncio.sleep(3_600)
             raise AssertionError
 
-        async def cut_off(_: MembershipQuestion) -> Sequence[ErrorCode]:
+        async def cut_off(_: VerificationRequest) -> Sequence[ErrorCode]:
             raise NetworkError("the answer was lost")
 
         for result in (hang, cut_off):
@@ -160,7 +160,7 @@ def test_a_coordinator_that_hangs_or_is_cut_off_is_given_up_in_time() -> None:
 
 def test_the_question_follows_the_coordinator_to_its_next_broker() -> None:
     async def test(it: Asking) -> None:
-        async def move(_: MembershipQuestion) -> Sequence[ErrorCode]:
+        async def move(_: VerificationRequest) -> Sequence[ErrorCode]:
             it.response = answering(ErrorCode.NONE)
             it.cluster.fence(2)
             raise NetworkError("it was killed")
@@ -182,7 +182,7 @@ def test_without_a_coordinator_the_producer_sends_again() -> None:
 
 def test_v7_a_question_gives_way_to_one_of_a_newer_epoch() -> None:
     async def test(it: Asking) -> None:
-        async def load(about: MembershipQuestion) -> Sequence[ErrorCode]:
+        async def load(about: VerificationRequest) -> Sequence[ErrorCode]:
             error = ErrorCode.NONE if len(it.asked) > 10 else ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return [error] * len(about.partitions)
 

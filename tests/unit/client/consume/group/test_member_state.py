@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.client.consume.group.membership import (
-    GroupMembership,
+from klamm.client.consume.group.member_state import (
     JoinResult,
     MemberState,
+    MemberStateMachine,
     SendHeartbeat,
     SendJoin,
     SendLeave,
@@ -28,7 +28,7 @@ POLL_MS = 300_000
 BACKOFF_MS = 20
 
 
-def membership(**changes: Any) -> GroupMembership:
+def membership(**changes: Any) -> MemberStateMachine:
     arguments: dict[str, Any] = {
         "heartbeat_interval_ms": INTERVAL_MS,
         "max_poll_interval_ms": POLL_MS,
@@ -36,7 +36,7 @@ def membership(**changes: Any) -> GroupMembership:
         "backoff_ms": lambda: BACKOFF_MS,
         "backoff_reset": lambda: None,
     }
-    return GroupMembership(**(arguments | changes))
+    return MemberStateMachine(**(arguments | changes))
 
 
 def joined(error: ErrorCode = ErrorCode.NONE, generation_id: int = 1, **changes: Any) -> JoinResult:
@@ -51,7 +51,7 @@ def attempt_of(instructions: list[Any]) -> int:
     return attempt
 
 
-def syncing(machine: GroupMembership, now_ms: int = 0, generation_id: int = 1) -> int:
+def syncing(machine: MemberStateMachine, now_ms: int = 0, generation_id: int = 1) -> int:
     """Brings a follower to the state SYNCING, and returns the attempt."""
     if machine.state is MemberState.UNJOINED:
         machine.join(now_ms)
@@ -60,7 +60,7 @@ def syncing(machine: GroupMembership, now_ms: int = 0, generation_id: int = 1) -
     return attempt
 
 
-def stable(now_ms: int = 0, generation_id: int = 1, **changes: Any) -> GroupMembership:
+def stable(now_ms: int = 0, generation_id: int = 1, **changes: Any) -> MemberStateMachine:
     machine = membership(**changes)
     attempt = syncing(machine, now_ms, generation_id)
     machine.sync_answered(attempt, ErrorCode.NONE, "", b"a", now_ms)

@@ -110,7 +110,7 @@ _MEMBERSHIP_LOST = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GEN
 _WITH_HEARTBEAT = frozenset({MemberState.PREPARING, MemberState.SYNCING, MemberState.COMPLETING, MemberState.STABLE})
 
 
-class GroupMembership:
+class MemberStateMachine:
     """The state machine. Times are monotonic, in ms. `backoff_ms` returns the delay before the next attempt."""
 
     def __init__(

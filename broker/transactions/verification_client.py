@@ -16,10 +16,10 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, ProducerEpoch, ProducerId
 from ..coordination.keys import partition_of
-from ..replication.transactions.membership import MembershipQuestion
+from ..replication.transactions.verification import VerificationRequest
 from .marker_writer import TRANSACTIONS_TOPIC
 from .peers import Peers
-from .service import CheckMembership
+from .service import VerifyPartitions
 
 BUSY_MS_MAX: Final = 100
 """How long a question is repeated after CONCURRENT_TRANSACTIONS; the default of Kafka's
@@ -39,14 +39,14 @@ _FINAL: Final = {
 """What the coordinator has decided, and how that is told to a producer."""
 
 
-class MembershipClient:
-    """Implements `MembershipChecker`. Lives on one event loop."""
+class VerificationClient:
+    """Implements `TransactionVerifier`. Lives on one event loop."""
 
     def __init__(
         self,
         *,
         broker_id: BrokerId,
-        coordinator: CheckMembership,
+        coordinator: VerifyPartitions,
         peers: Peers,
         image: Callable[[], MetadataImage],
         clock: Clock,
@@ -59,8 +59,8 @@ class MembershipClient:
         self._clock = clock
         self._asking: dict[tuple[str, ProducerId], list[ProducerEpoch]] = {}  # the epochs of open questions
 
-    async def check(self, question: MembershipQuestion) -> Sequence[ErrorCode]:
-        """See `MembershipChecker`. A question gives way to one of the same producer in a newer epoch."""
+    async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
+        """See `TransactionVerifier`. A question gives way to one of the same producer in a newer epoch."""
         producer = question.transactional_id, question.producer_id
         epochs = self._asking.setdefault(producer, [])
         epochs.append(question.producer_epoch)
@@ -71,7 +71,7 @@ class MembershipClient:
             if not epochs:
                 del self._asking[producer]
 
-    async def _repeat(self, question: MembershipQuestion, epochs: Sequence[ProducerEpoch]) -> Sequence[ErrorCode]:
+    async def _repeat(self, question: VerificationRequest, epochs: Sequence[ProducerEpoch]) -> Sequence[ErrorCode]:
         began_ms = self._clock.monotonic_ms()
         left_ms, pause_ms = WAIT_MS_MAX, BUSY_PAUSE_MS
         while max(epochs) == question.producer_epoch:
@@ -80,14 +80,14 @@ class MembershipClient:
             undecided = {error for error in errors if error not in _FINAL}
             limit_ms = BUSY_MS_MAX if undecided == {ErrorCode.CONCURRENT_TRANSACTIONS} else WAIT_MS_MAX
             if not undecided or waited_ms >= limit_ms:
-                return [_told(error) for error in errors]
+                return [_error_for_producer(error) for error in errors]
             await asyncio.sleep(pause_ms / 1000)
             left_ms = WAIT_MS_MAX - waited_ms
             if limit_ms == WAIT_MS_MAX:
                 pause_ms *= 2
         return [ErrorCode.INVALID_PRODUCER_EPOCH] * len(question.partitions)
 
-    async def _ask(self, question: MembershipQuestion, timeout_ms: int) -> Sequence[ErrorCode]:
+    async def _ask(self, question: VerificationRequest, timeout_ms: int) -> Sequence[ErrorCode]:
         """Asks once."""
         coordinator = self._coordinator_of(question.transactional_id)
         if coordinator is None:
@@ -105,7 +105,7 @@ class MembershipClient:
         return None if topic is None else topic.partitions[partition_of(transactional_id, len(topic.partitions))].leader
 
 
-def _told(error: ErrorCode) -> ErrorCode:
+def _error_for_producer(error: ErrorCode) -> ErrorCode:
     if error is ErrorCode.CONCURRENT_TRANSACTIONS:
         return error
     return _FINAL.get(error, ErrorCode.NOT_ENOUGH_REPLICAS)
