@@ -15,6 +15,11 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     return f" (did you mean {near[0]!r}?)" if near else ""
 
 
+def count_of(number: int, what: str) -> str:
+    """Returns "1 partition" or "2 partitions"."""
+    return f"{number} {what}{'' if number == 1 else 's'}"
+
+
 def id_list(brokers: Iterable[int]) -> str | None:
     """Returns "1,2,3", or None if there are no brokers."""
     return ",".join(map(str, brokers)) or None

@@ -17,7 +17,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import WORKER_ID_STEP, WORKERS_MAX, worker_ids
 from ...proto.transport.node_identity import CLUSTER_NAME, NodeName, NodeRole
 from ..terminal.output import client_errors
-from .commands import Commands
+from .commands import command_group
 
 if TYPE_CHECKING:
     from ...proto.transport.tls.authority import CertificateAuthority
@@ -34,10 +34,10 @@ Folder = Annotated[Path, typer.Option(help="The folder with the certificate auth
 Out = Annotated[Path | None, typer.Option(help="The file to write. Default: a name in the folder.")]
 Days = Annotated[int, typer.Option(min=1, max=_DAYS_MAX, help="How many days the certificate is valid.")]
 
-certs_app = typer.Typer(help="Create certificates for nodes and clients.", no_args_is_help=True, cls=Commands)
+commands = command_group()
 
 
-@certs_app.command("ca")
+@commands.command("ca")
 def create_authority(
     cluster: Annotated[str, typer.Argument(metavar="CLUSTER", help="A name for the cluster, such as orders.")],
     days: Days = 3_650,
@@ -64,7 +64,7 @@ def create_authority(
     print("Next, create a certificate for each node: klamm certs node ID HOST")
 
 
-@certs_app.command("node")
+@commands.command("node")
 def create_node(
     node_id: Annotated[int, typer.Argument(metavar="ID", min=0, max=2**31 - 1, help="The node.id of the node.")],
     hosts: Annotated[
@@ -101,7 +101,7 @@ def create_node(
         print(f"and to its `listeners`: NODES://{f'[{hosts[0]}]' if ':' in hosts[0] else hosts[0]}:9392")
 
 
-@certs_app.command("client")
+@commands.command("client")
 def create_client(
     name: Annotated[str, typer.Argument(help="The name of the user or program.")],
     days: Days = 365,
@@ -123,7 +123,7 @@ def create_client(
     print(f"For ACLs, this client is User:{subject}")
 
 
-@certs_app.command("show")
+@commands.command("show")
 def show(file: Annotated[Path, typer.Argument(help="A PEM file.")]) -> None:
     """Show the names in certificates, and until when they are valid."""
     from ...proto.transport.tls.pem import read_certificates

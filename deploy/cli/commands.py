@@ -1,4 +1,4 @@
-"""What all groups of commands have in common: they understand the words of Kafka's tools.
+"""What all groups of commands have in common: they load a command when it is called, and accept Kafka's options.
 
     klamm topics --create --topic orders      is    klamm topics create orders
     klamm groups --describe --group billing   is    klamm groups describe billing
@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from difflib import get_close_matches
+from importlib import import_module
 from typing import Any, Final
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
 """The class of all errors in what a user typed. It is click's or a copy of it, depending on the version of typer."""
@@ -48,8 +49,43 @@ _OPTIONS_FOR_ARGUMENTS: Final = {
 }
 
 
+def command_group() -> typer.Typer:
+    """Returns an empty group of commands. Its name and its summary are in `app.py`."""
+    return typer.Typer(no_args_is_help=True, cls=Commands)
+
+
+class LazyCommand(TyperCommand):
+    """Stands in for a command, or a group of commands, in help and completion until it is called.
+
+    :param target: "module:name" of its function or its `command_group()`, in this package
+    :param summary: the help of a group, or the first sentence of a function's docstring
+    """
+
+    def __init__(self, name: str, target: str, summary: str) -> None:
+        super().__init__(name, help=summary)
+        self._target = target
+
+    def load(self) -> Any:
+        """Imports the module, and returns the real command."""
+        module, _, attribute = self._target.partition(":")
+        target = getattr(import_module(f".{module}", __package__), attribute)
+        parent = typer.Typer(rich_markup_mode=None)  # its commands inherit the plain style of help
+        if isinstance(target, typer.Typer):
+            parent.add_typer(target, name=self.name, help=self.help)
+        else:
+            parent.command(self.name)(target)
+        return typer.main.get_group(parent).commands[str(self.name)]
+
+
 class Commands(TyperGroup):
     """A group of commands."""
+
+    def load(self, name: str) -> Any:
+        """Returns the command with its options and subcommands, or None if there is none with this name."""
+        command = self.commands.get(name)
+        if isinstance(command, LazyCommand):
+            command = self.commands[name] = command.load()
+        return command
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Accepts `--create` for the command `create`, as Kafka's tools have it."""
@@ -62,10 +98,9 @@ class Commands(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Finds the command, or names the one that was meant."""
-        alone: Any = self.commands.get(args[0].removesuffix("s"))
-        if len(args) > 1 and args[1] in getattr(alone, "commands", ()):
+        if len(args) > 1 and args[1] in getattr(self.load(args[0].removesuffix("s")), "commands", ()):
             args = [args[0].removesuffix("s"), *args[1:]]  # `klamm brokers` is a list, `klamm broker` has the commands
-        command = self.get_command(ctx, args[0])
+        command = self.load(args[0])
         if command is not None:
             return super().resolve_command(ctx, [args[0], *_as_arguments(command, args[1:])])
         if not ctx.resilient_parsing and not args[0].startswith("-"):
@@ -88,7 +123,8 @@ def _as_arguments(command: Any, args: list[str]) -> list[str]:
 
 
 def _paths(group: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    for name, command in group.commands.items():
+    for name in list(group.commands):
+        command = group.load(name)
         if not command.hidden:
             yield (*above, name)
             if hasattr(command, "commands"):
@@ -96,7 +132,7 @@ def _paths(group: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]
 
 
 def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
-    """Returns the commands that a user may have meant, the most likely ones alone. `here` is the group before it."""
+    """Returns the commands that a user may have meant, only the most likely ones. `here` is the group before it."""
     word = word.lower().removeprefix("kafka-").removesuffix(".sh")
     inside = {path.removeprefix(" ".join([*here, ""])): path for path in paths if path.split()[:-1] == here}
     if _SAME_WORDS.get(word) in inside:

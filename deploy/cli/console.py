@@ -14,7 +14,7 @@ from ...client.security import FILE_VARIABLE
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import exists
 from ..terminal.output import BootstrapServers, client_errors, reachable_servers
-from .nodes import FOLDER
+from .folder import FOLDER
 
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _ANYWHERE: Final = ("0.0.0.0", "::")

@@ -1,4 +1,4 @@
-"""Implements `klamm consume`, which prints records in a format that the user can choose."""
+"""`klamm consume`, which prints records in a format that the user can choose."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -16,7 +16,8 @@ from ...client.operations.wording import did_you_mean
 from ...client.structs import ConsumerRecord
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import reachable_servers
+from ..terminal.output import BootstrapServers, Json, client_errors, reachable_servers
+from .arguments import Topic, parse_time
 
 if TYPE_CHECKING:
     from ...client.consumer import Consumer
@@ -37,6 +38,84 @@ class Start:
     name: str = "latest"
 
 
+@client_errors()
+def consume(
+    topic: Topic,
+    from_beginning: Annotated[
+        bool, typer.Option("--from-beginning", "-b", help="Start at the oldest record. The same as --offset earliest.")
+    ] = False,
+    offset: Annotated[
+        str | None,
+        typer.Option(
+            "--offset",
+            "-o",
+            help="Where to start: earliest, latest (default), an offset, or -N for the last N records.",
+        ),
+    ] = None,
+    timestamp: Annotated[
+        str | None,
+        typer.Option("--timestamp", "-t", help="Start at this time: 2026-01-31T12:00:00, or milliseconds since 1970."),
+    ] = None,
+    partition: Annotated[
+        list[int] | None,
+        typer.Option("--partition", "-p", min=0, help="Read this partition. Can be repeated. Default: all."),
+    ] = None,
+    max_messages: Annotated[
+        int | None, typer.Option("--max-messages", "-n", min=0, help="Stop after this many records.")
+    ] = None,
+    exit_at_end: Annotated[
+        bool, typer.Option("--exit-at-end", "-e", help="Stop at the last record that exists now.")
+    ] = False,
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group", "-g", help="Read as a member of this consumer group: share its partitions, and commit offsets."
+        ),
+    ] = None,
+    isolation_level: Annotated[
+        str,
+        typer.Option(
+            "--isolation-level",
+            help="read_committed leaves out the records of aborted transactions, and waits for the end of open ones. "
+            "read_uncommitted prints everything at once.",
+        ),
+    ] = "read_uncommitted",
+    output_format: Annotated[
+        str | None,
+        typer.Option(
+            "--format",
+            "-f",
+            help="How to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp (ms), %D "
+            "time, %h headers, %K key size, %S value size, %e leader epoch, %% percent sign, \\n, \\t. Default: %s\\n",
+        ),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Print the records of a topic as they arrive. Press Ctrl-C to stop."""
+    chosen = [
+        name
+        for name, given in (
+            ("--from-beginning", from_beginning),
+            ("--offset", offset is not None),
+            ("--timestamp", timestamp is not None),
+        )
+        if given
+    ]
+    if len(chosen) > 1:
+        raise typer.BadParameter(f"{' and '.join(chosen)} cannot be used together")
+    if as_json and output_format is not None:
+        raise typer.BadParameter("--format and --json cannot be used together")
+    if group is not None and (partition or timestamp is not None or offset not in (None, "earliest", "latest")):
+        raise typer.BadParameter(
+            "--group continues at the committed offsets; it cannot be used with --partition, --timestamp or an offset "
+            "number"
+        )
+    start = parse_start("earliest" if from_beginning else offset, timestamp)
+    layout = parse_format(output_format) if not as_json else None
+    _consume(bootstrap_servers, topic, partition, start, max_messages, exit_at_end, layout, group, isolation_level)
+
+
 def parse_start(offset: str | None, timestamp: str | None) -> Start:
     """Reads the options that say where to start. :raises typer.BadParameter: they are not valid"""
     if timestamp is not None:
@@ -49,19 +128,6 @@ def parse_start(offset: str | None, timestamp: str | None) -> Start:
         return Start(offset=int(str(offset)))
     except ValueError:
         raise typer.BadParameter(f"{offset!r} must be earliest, latest or a number", param_hint="--offset") from None
-
-
-def parse_time(text: str, option: str = "--timestamp") -> int:
-    """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
-    if text.isascii() and text.isdigit():
-        return int(text)
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        raise typer.BadParameter(
-            f"{text!r} must be a time such as 2026-01-31T12:00:00, or milliseconds since 1970", param_hint=option
-        ) from None
-    return int(moment.timestamp() * 1000)
 
 
 def parse_format(text: str | None) -> list[Part]:
@@ -121,7 +187,7 @@ _FIELDS: Final[dict[str, Part]] = {
 }
 
 
-def as_json(record: ConsumerRecord) -> bytes:
+def json_line(record: ConsumerRecord) -> bytes:
     """Returns a record as a line of JSON. Bytes that are not UTF-8 go into `key_base64` and `value_base64`."""
     document: dict[str, Any] = {
         "topic": record.topic,
@@ -142,7 +208,7 @@ def as_json(record: ConsumerRecord) -> bytes:
     return json.dumps(document, ensure_ascii=False).encode() + b"\n"
 
 
-def consume(
+def _consume(
     bootstrap_servers: str | None,
     topic: str,
     partitions: list[int] | None,
@@ -150,8 +216,8 @@ def consume(
     max_messages: int | None,
     exit_at_end: bool,
     layout: list[Part] | None,
-    group: str | None = None,
-    isolation_level: str = "read_uncommitted",
+    group: str | None,
+    isolation_level: str,
 ) -> None:
     """Prints records until Ctrl-C, which is not a failure. With `layout` None it prints JSON.
 
@@ -251,7 +317,7 @@ def _print_polled(
                 if end is not None and record.offset >= end:
                     break  # written after the command started
                 if layout is None:
-                    output.write(as_json(record))
+                    output.write(json_line(record))
                 else:
                     for part in layout:
                         output.write(part(record))

@@ -1,14 +1,56 @@
-"""Implements `klamm controller list`, `add` and `remove`."""
+"""`klamm controller ...`: the processes of controllers on this machine, and the quorum of any cluster."""
 
 from __future__ import annotations
 
+from typing import Annotated
+
+import typer
+
 from ...client.structs import QuorumInfo, QuorumNodeInfo
 from ...proto.errors import NodeNotReadyError
-from ..terminal.output import connected_admin, print_json, print_table, say
+from ..machine.layout import CONTROLLER
+from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, print_json, print_table, say
+from .arguments import parse_node
+from .folder import FOLDER, Folder, option_for
+from .nodes import Node, act_on_node, node_commands
+
+commands = node_commands(CONTROLLER)
+
+Controller = Annotated[str, typer.Argument(metavar="N", help="The number of the controller, or its name.")]
 
 
-def list_all(bootstrap_servers: str | None, as_json: bool) -> None:
-    """Prints all controllers, as the active one sees them."""
+@commands.command("start")
+def start_controller(node: Node, folder: Folder = FOLDER) -> None:
+    """Start a controller that is down. Returns when it is ready."""
+    names = act_on_node(folder, CONTROLLER, node, lambda cluster, spec: cluster.start_node(spec, on_progress=print))
+    say(f"Started {names}.")
+
+
+@commands.command("readmit")
+def readmit(
+    node: Node,
+    set_aside: Annotated[
+        bool, typer.Option("--set-aside", help="Move damaged files to a folder next to it instead of refusing them.")
+    ] = False,
+    folder: Folder = FOLDER,
+) -> None:
+    """Let a controller that lost its data join the quorum again.
+
+    The other controllers must still have theirs. Start the controller afterwards. It copies the metadata
+    from the leader before it votes.
+    """
+    act_on_node(folder, CONTROLLER, node, lambda cluster, spec: cluster.readmit(spec, set_aside=set_aside))
+    number = parse_node(node, CONTROLLER)
+    say(f"controller-{number} may join again. Start it with: klamm controller start {number}{option_for(folder)}")
+
+
+@commands.command("list")
+@client_errors()
+def list_controllers(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List the controllers.
+
+    Observers follow the metadata, but have no vote. This works on any cluster.
+    """
     with connected_admin(bootstrap_servers) as admin:
         quorum = admin.describe_cluster().quorum
     if quorum is None:
@@ -44,15 +86,27 @@ def list_all(bootstrap_servers: str | None, as_json: bool) -> None:
     )
 
 
-def add(bootstrap_servers: str | None, controller: int) -> None:
-    """Returns once its vote is committed."""
+@commands.command("add")
+@client_errors()
+def add_controller(node: Controller, bootstrap_servers: BootstrapServers = None) -> None:
+    """Give a vote to a controller that has been started to join.
+
+    It first copies the metadata. See "Change the controllers" in docs/operations.md. This works on any cluster.
+    """
+    controller = parse_node(node, CONTROLLER)
     with connected_admin(bootstrap_servers) as admin:
         admin.add_controller(controller)
     say(f"controller-{controller} votes now.")
 
 
-def remove(bootstrap_servers: str | None, controller: int) -> None:
-    """Returns once the removal is committed."""
+@commands.command("remove")
+@client_errors()
+def remove_controller(node: Controller, bootstrap_servers: BootstrapServers = None) -> None:
+    """Take away the vote of a controller, whether it runs or not.
+
+    If it is the active one, another takes over first. This works on any cluster.
+    """
+    controller = parse_node(node, CONTROLLER)
     with connected_admin(bootstrap_servers) as admin:
         admin.remove_controller(controller)
     say(f"controller-{controller} has no vote any more. You can stop it.")

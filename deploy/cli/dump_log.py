@@ -1,22 +1,31 @@
-"""Implements `klamm dump-log`, which prints and checks a segment file batch by batch."""
+"""`klamm dump-log`, which prints and checks a segment file batch by batch."""
 
 from __future__ import annotations
 
 import json
 import mmap
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import typer
 
 from ...proto.errors import KafkaError
 from ...proto.records.batch import COMPRESSION_NAMES, HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
-from ..terminal.output import say
+from ..terminal.output import Json, client_errors, say
 
 
-def dump(file: Path, show_records: bool, as_json: bool) -> None:
-    """Prints every batch. Stops with exit code 1 at a damaged one, because nothing after it can be trusted."""
-    batches = records = position = 0
+@client_errors()
+def dump_log(
+    file: Annotated[Path, typer.Argument(exists=True, dir_okay=False, readable=True, help="A segment file (.log).")],
+    records: Annotated[bool, typer.Option("--records", "-r", help="Print the records too.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Print and check the record batches in a segment file.
+
+    The exit code is 1 if one is damaged.
+    """
+    # It stops at the first damaged batch, because nothing after it can be trusted.
+    batches = record_count = position = 0
     problem: str | None = None
     expected: int | None = None
     with file.open("rb") as stream:
@@ -27,17 +36,21 @@ def dump(file: Path, show_records: bool, as_json: bool) -> None:
             if header is None:
                 break
             _print_batch(header, position, problem, as_json)
-            if problem is None and show_records:
+            if problem is None and records:
                 problem = _print_records(data[position : position + header.size_bytes], header, as_json)
             if problem is None:
                 batches += 1
-                records += header.record_count
+                record_count += header.record_count
                 expected = header.next_offset
                 position += header.size_bytes
     if as_json:
-        print(json.dumps({"file": str(file), "batches": batches, "records": records, "bytes": size, "error": problem}))
+        print(
+            json.dumps(
+                {"file": str(file), "batches": batches, "records": record_count, "bytes": size, "error": problem}
+            )
+        )
     elif problem is None:
-        print(f"{batches} batches, {records} records, {size} bytes: no errors found")
+        print(f"{batches} batches, {record_count} records, {size} bytes: no errors found")
     else:
         say(f"The file is damaged at byte {position} of {size}: {problem}")
     if problem is not None:
@@ -82,7 +95,7 @@ def _print_batch(header: RecordBatchHeader, position: int, problem: str | None, 
 def _print_records(data: bytes, header: RecordBatchHeader, as_json: bool) -> str | None:
     from ...client.structs import ConsumerRecord
     from ...proto.records.codec import decode_errors, read_batch
-    from .consume import as_json as record_as_json
+    from .consume import json_line
 
     try:
         for record in read_batch(data):
@@ -102,7 +115,7 @@ def _print_records(data: bytes, header: RecordBatchHeader, as_json: bool) -> str
                 serialized_header_size=-1,
             )
             if as_json:
-                document = json.loads(record_as_json(shown))
+                document = json.loads(json_line(shown))
                 del document["topic"], document["partition"]
                 print(json.dumps({"record": document}))
             else:

@@ -1,23 +1,40 @@
-"""Implements `klamm groups ...`."""
+"""`klamm groups ...`: consumer groups, their lag and their committed offsets."""
 
 from __future__ import annotations
 
 import re
 import time
-from typing import Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ...client.admin import Admin
 from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations import offset_reset
 from ...client.operations.lag import PartitionLag, group_lag
 from ...client.operations.offset_reset import DEAD, OffsetReset
-from ...client.operations.partitions import Scope, is_in_scope
+from ...client.operations.partitions import is_in_scope
+from ...client.operations.wording import count_of
 from ...client.structs import GroupDescription, MemberDescription
 from ...proto.errors import GroupIdNotFoundError
-from ..terminal.output import connected_admin, print_json, print_table, say, suggesting, without_empty_columns
-from .consume import parse_time
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    connected_admin,
+    print_json,
+    print_table,
+    say,
+    suggesting,
+    without_empty_columns,
+)
+from .arguments import parse_scope, parse_state, parse_time
+from .commands import command_group
+from .completion import complete_group
+
+if TYPE_CHECKING:
+    from ...client.admin import Admin
+
+commands = command_group()
 
 _DURATION: Final = re.compile(
     r"P(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?", re.IGNORECASE
@@ -26,6 +43,178 @@ _DURATION_UNITS_S: Final = (7 * 86_400, 86_400, 3600, 60, 1)
 _STATES: Final = ("Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead")
 _READER: Final = ("member", "host", "client id")
 """Columns that are left out if the group has no members."""
+
+
+@commands.command("list")
+@client_errors()
+def list_groups(
+    state: Annotated[
+        list[str] | None,
+        typer.Option("--state", help="Show only groups in this state, such as Stable or Empty. Can be repeated."),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """List the groups and their states."""
+    states = [parse_state(text, _STATES) for text in state or ()]
+    with connected_admin(bootstrap_servers) as admin:
+        groups = admin.list_consumer_groups(states)
+    if as_json:
+        print_json([group._asdict() for group in groups])
+    elif groups:
+        rows = [(group.group_id, group.state, group.type, group.protocol_type or None) for group in groups]
+        print_table(("group", "state", "type", "protocol type"), rows)
+    else:
+        print("There are no groups." if not states else f"There are no groups in state {' or '.join(states)}.")
+
+
+@commands.command("describe")
+@client_errors()
+def describe_groups(
+    groups: Annotated[
+        list[str] | None, typer.Argument(help="The groups to show. Default: all.", autocompletion=complete_group)
+    ] = None,
+    members: Annotated[bool, typer.Option("--members", help="Show the members and their partitions.")] = False,
+    state: Annotated[bool, typer.Option("--state", help="Show the state, the coordinator and the assignor.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the committed offsets and the lag of groups."""
+    if members and state:
+        raise typer.BadParameter("--members and --state cannot be used together")
+    with connected_admin(bootstrap_servers) as admin:
+        names = groups or _names(admin)
+        with suggesting(names, lambda: _names(admin)):
+            described = list(admin.describe_consumer_groups(names).values())
+            missing = [group.group_id for group in described if group.state == DEAD]
+            if missing and groups:
+                raise GroupIdNotFoundError(missing[0])
+        lags = {} if members or state else {group.group_id: group_lag(admin, group) for group in described}
+    if as_json:
+        print_json([_document(group, lags.get(group.group_id)) for group in described])
+        return
+    if not described:
+        print("There are no groups.")
+    for group in described:
+        print(f"group {group.group_id}   {group.state}   {count_of(len(group.members), 'member')}")
+        if state:
+            row = (group.coordinator, group.type, group.protocol_type or None, group.protocol or None)
+            print_table(("coordinator", "type", "protocol type", "assignor"), [row])
+        elif members:
+            _print_members(group)
+        else:
+            _print_offsets(lags[group.group_id])
+
+
+@commands.command("reset-offsets")
+@client_errors()
+def reset_offsets(
+    group: Annotated[str, typer.Argument(autocompletion=complete_group)],
+    topic: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--topic",
+            "-t",
+            metavar="TOPIC[:P,...]",
+            help="A topic, or some of its partitions (orders:0,2). Can be repeated.",
+        ),
+    ] = None,
+    all_topics: Annotated[
+        bool, typer.Option("--all-topics", help="All partitions for which the group has committed an offset.")
+    ] = False,
+    to_earliest: Annotated[bool, typer.Option("--to-earliest", help="Reset to the oldest record.")] = False,
+    to_latest: Annotated[
+        bool, typer.Option("--to-latest", help="Reset to the end, so that only new records are read.")
+    ] = False,
+    to_current: Annotated[
+        bool, typer.Option("--to-current", help="Keep the committed offset, but move it into the range of the log.")
+    ] = False,
+    to_offset: Annotated[
+        int | None, typer.Option("--to-offset", min=0, metavar="N", help="Reset to this offset.")
+    ] = None,
+    shift_by: Annotated[
+        int | None, typer.Option("--shift-by", metavar="N", help="Move forward by N records, or back if N is negative.")
+    ] = None,
+    by_duration: Annotated[
+        str | None,
+        typer.Option("--by-duration", metavar="P1DT2H", help="Reset to this long ago, as an ISO 8601 duration."),
+    ] = None,
+    to_datetime: Annotated[
+        str | None,
+        typer.Option(
+            "--to-datetime", metavar="TIME", help="Reset to this time: 2026-01-31T12:00:00, or milliseconds since 1970."
+        ),
+    ] = None,
+    execute: Annotated[
+        bool, typer.Option("--execute/--dry-run", help="Commit the new offsets. Default: only show them.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Change the committed offsets of a group.
+
+    The group must have no members. Without --execute it only shows the new offsets.
+    """
+    wanted = {
+        "to-earliest": to_earliest or None,
+        "to-latest": to_latest or None,
+        "to-current": to_current or None,
+        "to-offset": to_offset,
+        "shift-by": shift_by,
+        "by-duration": by_duration,
+        "to-datetime": to_datetime,
+    }
+    reset = parse_reset({name: value for name, value in wanted.items() if value is not None})
+    if bool(topic) == all_topics:
+        raise typer.BadParameter("use either --topic or --all-topics")
+    scope = None if all_topics else parse_scope(topic or [])
+    with connected_admin(bootstrap_servers) as admin, suggesting(scope or (), admin.list_topics):
+        changes = offset_reset.reset_offsets(admin, group, scope, reset, execute=execute)
+    if as_json:
+        print_json({"group_id": group, "executed": execute, "offsets": [change._asdict() for change in changes]})
+        return
+    print_table(("topic", "partition", "old offset", "new offset"), changes, title=f"group {group}")
+    if not execute:
+        print("Nothing was changed. To commit these offsets, add --execute.")
+
+
+@commands.command("delete-offsets")
+@client_errors()
+def delete_offsets(
+    group: Annotated[str, typer.Argument(autocompletion=complete_group)],
+    topic: Annotated[
+        list[str],
+        typer.Option(
+            "--topic",
+            "-t",
+            metavar="TOPIC[:P,...]",
+            help="A topic, or some of its partitions (orders:0,2). Can be repeated.",
+        ),
+    ],
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Delete the committed offsets of a group for topics.
+
+    No member of the group may be subscribed to them.
+    """
+    scope = parse_scope(topic)
+    with connected_admin(bootstrap_servers) as admin, suggesting([group], lambda: _names(admin)):
+        chosen = [partition for partition in admin.list_consumer_group_offsets(group) if is_in_scope(partition, scope)]
+        if chosen:
+            admin.delete_consumer_group_offsets(group, chosen)
+    say(f"Deleted the offsets of group {group} for {count_of(len(chosen), 'partition')}.")
+
+
+@commands.command("delete")
+@client_errors()
+def delete_groups(
+    groups: Annotated[list[str], typer.Argument(autocompletion=complete_group)],
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Delete groups without members, and their offsets."""
+    with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
+        admin.delete_consumer_groups(groups)
+    say(f"Deleted group{'s' if len(groups) > 1 else ''} {', '.join(groups)}.")
 
 
 def parse_reset(given: dict[str, Any]) -> OffsetReset:
@@ -62,68 +251,6 @@ def _duration_ms(text: str) -> int:
     return int(sum(float(part) * unit for part, unit in parts if part) * 1000)
 
 
-def parse_scope(texts: list[str], hint: str = "--topic") -> Scope:
-    """Reads "TOPIC" and "TOPIC:0,2" texts. :raises typer.BadParameter: one has another form"""
-    scope: dict[str, frozenset[int]] = {}
-    for text in texts:
-        topic, separator, numbers = text.partition(":")
-        listed = numbers.split(",") if separator else []
-        if not topic or not all(number.isascii() and number.isdigit() for number in listed):
-            raise typer.BadParameter(f"{text!r} must have the form TOPIC or TOPIC:0,2", param_hint=hint)
-        partitions = frozenset(map(int, listed))
-        known = scope.get(topic)
-        scope[topic] = partitions if known is None else known | partitions if known and partitions else frozenset()
-    return scope
-
-
-def parse_state(text: str) -> str:
-    """Returns Kafka's name for the state of a group. :raises typer.BadParameter: there is no such state"""
-    known = {state.lower(): state for state in _STATES}
-    if text.lower() not in known:
-        raise typer.BadParameter(f"{text!r} must be one of {', '.join(_STATES)}", param_hint="--state")
-    return known[text.lower()]
-
-
-def list_all(bootstrap_servers: str | None, states: list[str], as_json: bool) -> None:
-    """Prints all groups."""
-    with connected_admin(bootstrap_servers) as admin:
-        groups = admin.list_consumer_groups(states)
-    if as_json:
-        print_json([group._asdict() for group in groups])
-    elif groups:
-        rows = [(group.group_id, group.state, group.type, group.protocol_type or None) for group in groups]
-        print_table(("group", "state", "type", "protocol type"), rows)
-    else:
-        print("There are no groups." if not states else f"There are no groups in state {' or '.join(states)}.")
-
-
-def describe(bootstrap_servers: str | None, group_ids: list[str] | None, view: str, as_json: bool) -> None:
-    """Prints details of groups. `view` is "offsets" (with the lag), "members" or "state"."""
-    with connected_admin(bootstrap_servers) as admin:
-        names = _names(admin) if group_ids is None else group_ids
-        with suggesting(names, lambda: _names(admin)):
-            groups = list(admin.describe_consumer_groups(names).values())
-            missing = [group.group_id for group in groups if group.state == DEAD]
-            if missing and group_ids is not None:
-                raise GroupIdNotFoundError(missing[0])
-        states = {group.group_id: group_lag(admin, group) for group in groups} if view == "offsets" else {}
-    if as_json:
-        print_json([_document(group, states.get(group.group_id)) for group in groups])
-        return
-    if not groups:
-        print("There are no groups.")
-    for group in groups:
-        members = f"{len(group.members)} member{'' if len(group.members) == 1 else 's'}"
-        print(f"group {group.group_id}   {group.state}   {members}")
-        if view == "state":
-            row = (group.coordinator, group.type, group.protocol_type or None, group.protocol or None)
-            print_table(("coordinator", "type", "protocol type", "assignor"), [row])
-        elif view == "members":
-            _print_members(group)
-        else:
-            _print_offsets(states[group.group_id])
-
-
 def _print_members(group: GroupDescription) -> None:
     """Names the protocol of each member only if there are members of both, as while a group changes its protocol."""
     columns = ("member", "instance", "protocol", "host", "client id", "partitions", "assignment")
@@ -141,55 +268,24 @@ def _member_row(member: MemberDescription, protocol: str | None) -> tuple[object
     return (member.member_id, member.group_instance_id, protocol, member.host, member.client_id, count, assigned)
 
 
-def _print_offsets(states: list[PartitionLag]) -> None:
+def _print_offsets(lags: list[PartitionLag]) -> None:
     columns = ("topic", "partition", "current offset", "log end offset", "lag", *_READER)
-    if states:
-        print_table(*without_empty_columns(columns, states, _READER))
+    if lags:
+        print_table(*without_empty_columns(columns, lags, _READER))
     else:
         print("It has committed nothing, and nobody reads.")
-
-
-def reset_offsets(
-    bootstrap_servers: str | None, group: str, scope: Scope | None, reset: OffsetReset, execute: bool, as_json: bool
-) -> None:
-    """Computes new offsets, and commits them if `execute` is set."""
-    with connected_admin(bootstrap_servers) as admin, suggesting(scope or (), admin.list_topics):
-        changes = offset_reset.reset_offsets(admin, group, scope, reset, execute=execute)
-    if as_json:
-        print_json({"group_id": group, "executed": execute, "offsets": [change._asdict() for change in changes]})
-        return
-    print_table(("topic", "partition", "old offset", "new offset"), changes, title=f"group {group}")
-    if not execute:
-        print("Nothing was changed. To commit these offsets, add --execute.")
-
-
-def delete_offsets(bootstrap_servers: str | None, group_id: str, scope: Scope) -> None:
-    """Deletes the committed offsets of a group for these partitions."""
-    with connected_admin(bootstrap_servers) as admin, suggesting([group_id], lambda: _names(admin)):
-        committed = admin.list_consumer_group_offsets(group_id)
-        chosen = [partition for partition in committed if is_in_scope(partition, scope)]
-        if chosen:
-            admin.delete_consumer_group_offsets(group_id, chosen)
-    say(f"Deleted the offsets of group {group_id} for {len(chosen)} partition{'' if len(chosen) == 1 else 's'}.")
-
-
-def delete(bootstrap_servers: str | None, groups: list[str]) -> None:
-    """Deletes groups and their committed offsets."""
-    with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
-        admin.delete_consumer_groups(groups)
-    say(f"Deleted group{'s' if len(groups) > 1 else ''} {', '.join(groups)}.")
 
 
 def _names(admin: Admin) -> list[str]:
     return [group.group_id for group in admin.list_consumer_groups()]
 
 
-def _document(group: GroupDescription, states: list[PartitionLag] | None) -> dict[str, Any]:
+def _document(group: GroupDescription, lags: list[PartitionLag] | None) -> dict[str, Any]:
     document: dict[str, Any] = group._asdict()
     document["members"] = [
         {**member._asdict(), "assignment": [partition._asdict() for partition in member.assignment]}
         for member in group.members
     ]
-    if states is not None:
-        document["offsets"] = [state._asdict() for state in states]
+    if lags is not None:
+        document["offsets"] = [lag._asdict() for lag in lags]
     return document

@@ -6,7 +6,7 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -14,7 +14,7 @@ from ...client.operations.move_plan import MovePlan
 from ...client.operations.moves import MoveProgress, move_partitions
 from ...client.operations.reassignment import target_of
 from ...client.operations.throttle import throttled
-from ...client.operations.wording import id_list
+from ...client.operations.wording import count_of, id_list
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from ..terminal.output import print_json, print_table, say
@@ -27,6 +27,13 @@ FILE_VERSION: Final = 1
 _INTERRUPTED: Final = 130
 _UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,3})?)\s*([kmg]i?)?b?(?:/s)?", re.IGNORECASE | re.ASCII)
+
+Throttle = Annotated[
+    str | None,
+    typer.Option(
+        metavar="50MB", help="How much each broker may send and receive per second for the moves. Default: no limit."
+    ),
+]
 
 
 def parse_rate(text: str | None) -> int | None:
@@ -136,8 +143,3 @@ def size_text(size_bytes: int) -> str:
     power = min(4, max(0, (len(str(size_bytes)) - 1) // 3))
     number = size_bytes / 1000**power
     return f"{number:.0f} B" if not power else f"{number:.{2 - min(2, len(str(int(number))) - 1)}f} {' kMGT'[power]}B"
-
-
-def count_of(number: int, what: str) -> str:
-    """Returns "1 partition" or "2 partitions"."""
-    return f"{number} {what}{'' if number == 1 else 's'}"

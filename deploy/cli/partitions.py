@@ -1,45 +1,105 @@
-"""Implements `klamm partitions ...`, and moving the partitions of whole brokers (`klamm broker replace`, `drain`)."""
+"""`klamm partitions ...`: moves partitions to other brokers, and elects their leaders."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from enum import StrEnum
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
-from ...client.admin import Admin
-from ...client.operations.brokers import find_broker, unregister_with_workers
-from ...client.operations.move_plan import plan_assignment, plan_balance, plan_replacement, plan_replicas
+import typer
+
+from ...client.operations.move_plan import plan_assignment, plan_balance, plan_replicas
 from ...client.operations.moves import cancel_moves
 from ...client.operations.partitions import Scope, all_partitions, name_of, select_partitions
 from ...client.operations.reassignment import Assignment
-from ...client.operations.wording import id_list
-from ...proto.errors import (
-    ErrorCode,
-    KafkaConfigurationError,
-    KafkaError,
-)
+from ...client.operations.wording import count_of, id_list
+from ...proto.errors import ErrorCode, KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import connected_admin, fail, print_json, print_table, say
-from .moves import FILE_VERSION, carry_out, count_of, print_plan, warn_of_unknown_sizes
+from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, print_table, say
+from .arguments import parse_brokers, parse_scope
+from .commands import command_group
+from .completion import complete_topic
+from .moves import FILE_VERSION, carry_out, print_plan
+
+commands = command_group()
+
+Topics = Annotated[
+    list[str] | None,
+    typer.Argument(
+        metavar="TOPIC[:P,...]",
+        help="Topics, or some of their partitions (orders:0,2).",
+        autocompletion=complete_topic,
+    ),
+]
 
 
+class ElectionType(StrEnum):
+    """The kinds of leader election, by Kafka's names."""
+
+    preferred = "preferred"
+    unclean = "unclean"
+
+
+@commands.command("reassign")
+@client_errors()
 def reassign(
-    bootstrap_servers: str | None,
-    scope: Scope | None,
-    brokers: Sequence[int] | None,
-    replicas: Sequence[int] | None,
-    file: Path | None,
-    execute: bool,
-    wait: bool,
-    as_json: bool,
+    topics: Topics = None,
+    all_topics: Annotated[bool, typer.Option("--all-topics", help="Consider the partitions of all topics.")] = False,
+    broker_list: Annotated[
+        str | None,
+        typer.Option(
+            "--broker-list",
+            "--brokers",
+            metavar="1,2,...",
+            help="Distribute the replicas evenly over these brokers, and move as few as possible. Default: all that "
+            "are running.",
+        ),
+    ] = None,
+    replicas: Annotated[
+        str | None,
+        typer.Option(
+            "--replicas",
+            metavar="1,2,...",
+            help="Put the replicas on exactly these brokers, the preferred leader first.",
+        ),
+    ] = None,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--reassignment-json-file",
+            exists=True,
+            dir_okay=False,
+            readable=True,
+            help="Read the new replicas from a file of kafka-reassign-partitions, or of --json.",
+        ),
+    ] = None,
+    execute: Annotated[
+        bool, typer.Option("--execute/--dry-run", help="Move the partitions. Default: only show the new replicas.")
+    ] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="With --execute: wait until everything has moved.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
 ) -> None:
-    """Prints the new replicas, and with `execute` starts to move. `scope` None means all topics."""
+    """Move partitions to other brokers.
+
+    Without --execute it only shows the new replicas. Clients can read and write during the move. With
+    --json it prints the plan in the format of kafka-reassign-partitions.
+    """
+    if (file is not None) + bool(topics) + all_topics != 1:
+        raise typer.BadParameter("name topics, or use either --all-topics or --reassignment-json-file")
+    if (file is not None) + (broker_list is not None) + (replicas is not None) > 1:
+        raise typer.BadParameter("use only one of --broker-list, --replicas and --reassignment-json-file")
+    if wait and not execute:
+        raise typer.BadParameter("--wait needs --execute")
+    brokers = None if broker_list is None else parse_brokers(broker_list, "--broker-list")
+    chosen = None if replicas is None else parse_brokers(replicas, "--replicas")
+    scope = _scope(topics)
     with connected_admin(bootstrap_servers) as admin:
         if file is not None:
             plan = plan_assignment(admin, _read_plan(file))
         else:
-            plan = plan_balance(admin, scope, brokers) if replicas is None else plan_replicas(admin, scope, replicas)
+            plan = plan_balance(admin, scope, brokers) if chosen is None else plan_replicas(admin, scope, chosen)
         print_plan(plan, as_json)
         if not plan.after:
             return
@@ -55,8 +115,10 @@ def reassign(
         say("All replicas are in place." if wait else "Moving. To see how far it is: klamm partitions reassignments")
 
 
-def reassignments(bootstrap_servers: str | None, as_json: bool) -> None:
-    """Prints the moves in progress."""
+@commands.command("reassignments")
+@client_errors()
+def reassignments(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List the partitions that are moving."""
     with connected_admin(bootstrap_servers) as admin:
         moving = sorted(admin.list_partition_reassignments().values())
     if as_json:
@@ -71,15 +133,38 @@ def reassignments(bootstrap_servers: str | None, as_json: bool) -> None:
         print("No partition is moving.")
 
 
-def cancel(bootstrap_servers: str | None, scope: Scope | None) -> None:
-    """Ends moves, so that the old replicas stay. `scope` None means all of them."""
+@commands.command("cancel")
+@client_errors()
+def cancel(topics: Topics = None, bootstrap_servers: BootstrapServers = None) -> None:
+    """Cancel moves, by default all. The partitions stay where they were."""
+    scope = _scope(topics)
     with connected_admin(bootstrap_servers) as admin:
         chosen = cancel_moves(admin, scope)
     say(f"Cancelled {count_of(len(chosen), 'move')}.")
 
 
-def elect_leaders(bootstrap_servers: str | None, scope: Scope | None, unclean: bool, as_json: bool) -> None:
-    """Elects leaders and prints the result of each partition. The exit code is 1 if an election failed."""
+@commands.command("elect-leaders")
+@client_errors()
+def elect_leaders(
+    topics: Topics = None,
+    all_topics: Annotated[
+        bool, typer.Option("--all-topic-partitions", "--all-topics", help="Elect leaders for all partitions.")
+    ] = False,
+    election_type: Annotated[
+        ElectionType,
+        typer.Option(
+            help="preferred: make the first replica the leader again. unclean: if a partition has no leader, let an "
+            "incomplete replica lead, which loses records."
+        ),
+    ] = ElectionType.preferred,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Elect the leaders of partitions."""
+    if bool(topics) == all_topics:
+        raise typer.BadParameter("name topics, or use --all-topic-partitions")
+    scope = _scope(topics)
+    unclean = election_type is ElectionType.unclean
     with connected_admin(bootstrap_servers) as admin:
         chosen = None
         if scope is not None:
@@ -109,42 +194,8 @@ def elect_leaders(bootstrap_servers: str | None, scope: Scope | None, unclean: b
         fail(f"{count_of(len(failed), 'election')} failed")
 
 
-# --- whole brokers -------------------------------------------------------------------------------------------------
-
-
-def replace_broker(bootstrap_servers: str | None, old: int, new: int | None, bytes_per_second: int | None) -> None:
-    """Moves all partitions of a broker and its workers to another one, or to all others, and waits. A broker that is
-    down is then unregistered.
-    """
-    with connected_admin(bootstrap_servers) as admin:
-        plan = plan_replacement(admin, old, new)
-        warn_of_unknown_sizes(plan)
-        carry_out(admin, plan, bytes_per_second=bytes_per_second)
-        if plan.after:
-            say(f"Moved {count_of(len(plan.after), 'partition')} from broker-{old} to {_name(new)}.")
-        else:
-            say(f"broker-{old} has no partitions.")
-        if find_broker(admin.describe_cluster().brokers, old).fenced:
-            _unregister(admin, old)
-        else:
-            say(f"broker-{old} is still running. After you have stopped it, run: klamm broker unregister {old}")
-
-
-def unregister_broker(bootstrap_servers: str | None, broker: int) -> None:
-    """Removes a broker from the cluster that will not come back, and its workers."""
-    with connected_admin(bootstrap_servers) as admin:
-        _unregister(admin, broker)
-
-
-def _unregister(admin: Admin, broker: int) -> None:
-    unregister_with_workers(admin, broker, lambda each: say(f"Unregistered broker-{each}."))
-
-
-def _name(new: int | None) -> str:
-    return "the other brokers" if new is None else f"broker-{new}"
-
-
-# --- partitions and plans --------------------------------------------------------------------------------------------
+def _scope(topics: list[str] | None) -> Scope | None:
+    return parse_scope(topics, "TOPIC") if topics else None
 
 
 def _read_plan(file: Path) -> Assignment:

@@ -1,4 +1,4 @@
-"""Implements `klamm produce`, which writes each line as one record."""
+"""`klamm produce`, which writes each line as one record."""
 
 from __future__ import annotations
 
@@ -6,14 +6,24 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO
 from uuid import uuid4
 
 import typer
 
 from ...client.operations.wording import did_you_mean
 from ...proto.errors import KafkaError, KafkaTimeoutError, UnknownTopicOrPartitionError
-from ..terminal.output import connected_admin, parse_pairs, print_json, reachable_servers, say
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    connected_admin,
+    parse_pairs,
+    print_json,
+    reachable_servers,
+    say,
+)
+from .arguments import Topic
 
 if TYPE_CHECKING:
     from ...client.producer import Producer
@@ -40,22 +50,64 @@ class _Outcome:
         self.first_error = self.first_error or error
 
 
+@client_errors()
 def produce(
-    bootstrap_servers: str | None,
-    topic: str,
-    file: Path | None,
-    key_separator: str | None,
-    headers: list[str],
-    partition: int | None,
-    compression: str,
-    acks: str,
-    transactional: bool,
-    as_json: bool,
+    topic: Topic,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--file",
+            "-f",
+            exists=True,
+            dir_okay=False,
+            readable=True,
+            help="Read from this file. Default: standard input.",
+        ),
+    ] = None,
+    key_separator: Annotated[
+        str | None,
+        typer.Option(
+            "--key-separator", "-k", help="The text between key and value in each line. Default: records have no key."
+        ),
+    ] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Add a header to every record. Can be repeated."),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Send all records to this partition.")
+    ] = None,
+    compression: Annotated[str, typer.Option("--compression", "-z", help="none, gzip, snappy, lz4 or zstd.")] = "none",
+    acks: Annotated[
+        str,
+        typer.Option(
+            "--acks",
+            help="Which replicas must have a record before it counts as written: all in-sync ones (all), the leader "
+            "(1) or none (0).",
+        ),
+    ] = "all",
+    transactional: Annotated[
+        bool,
+        typer.Option(
+            "--transactional",
+            help="Write all lines in one transaction: consumers with isolation level read_committed see all of them or "
+            "none.",
+        ),
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
 ) -> None:
-    """Sends every line. The exit code is 1 if a record was not written, or the transaction was not committed."""
-    from ...client.producer import Producer
+    """Write the lines of a file or of standard input to a topic.
 
-    record_headers = [(name, value.encode()) for name, value in parse_pairs(headers, "--header")]
+    Each line is one record.
+    """
+    from ...client.producer import Producer  # here, because it imports grpc
+
+    if key_separator == "":
+        raise typer.BadParameter("the separator cannot be empty", param_hint="--key-separator")
+    if transactional and acks not in ("all", "-1"):
+        raise typer.BadParameter("--transactional requires --acks all")
+    record_headers = [(name, value.encode()) for name, value in parse_pairs(header or [], "--header")]
     separator = None if key_separator is None else _unescaped(key_separator)
     outcome = _Outcome()
     bootstrap_servers = reachable_servers(bootstrap_servers)
@@ -76,7 +128,7 @@ def produce(
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)
         source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
         transaction: Any = _all_or_none(producer) if transactional else nullcontext()
-        with transaction, source as stream, _progress(file) as advance:
+        with transaction, source as stream, _Progress(file) as advance:
             for number, line in enumerate(_lines(stream), start=1):
                 key, value = _split(line, separator, number)
                 future = producer.send(topic, value=value, key=key, headers=record_headers or None, partition=partition)
@@ -192,6 +244,3 @@ class _Progress:
         if self._bar is not None:
             self._bar.update(self._task, completed=self._total)
             self._bar.stop()
-
-
-_progress = _Progress

@@ -1,36 +1,48 @@
-"""Implements `klamm rebalance`."""
+"""`klamm rebalance`: spreads replicas over the whole cluster."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from typing import Annotated
+
+import typer
 
 from ...client.operations.move_plan import plan_balance, plan_drain, plan_fill
-from ..terminal.output import connected_admin, say
-from .moves import carry_out, print_plan
+from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, say
+from .arguments import parse_node
+from .moves import Throttle, carry_out, parse_rate, print_plan
 
 
-@dataclass(frozen=True)
-class Wanted:
-    """What the user wants to move: everything that is uneven, or all from one broker, or a share to a new one."""
-
-    drain: int | None = None
-    onto: int | None = None
-
-
+@client_errors()
 def rebalance(
-    bootstrap_servers: str | None,
-    wanted: Wanted,
-    execute: bool,
-    at_once: int,
-    bytes_per_second: int | None,
-    as_json: bool,
+    drain: Annotated[
+        list[str] | None, typer.Option(metavar="BROKER", help="Move everything away from this broker.")
+    ] = None,
+    onto: Annotated[
+        list[str] | None, typer.Option(metavar="BROKER", help="Only give this broker its share, for example a new one.")
+    ] = None,
+    execute: Annotated[
+        bool, typer.Option("--execute/--dry-run", help="Move the partitions. Default: only show what would move.")
+    ] = False,
+    at_once: Annotated[int, typer.Option(min=1, help="How many partitions move at the same time.")] = 5,
+    throttle: Throttle = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
 ) -> None:
-    """Prints the plan, and with `execute` carries it out."""
+    """Spread partitions evenly over racks, brokers and disks.
+
+    Without --execute it only shows what would move, and how much data that copies. You can stop it with Ctrl-C, and run
+    it again to go on.
+    """
+    if len([*(drain or ()), *(onto or ())]) > 1:  # of a repeated option, only the last would count
+        raise typer.BadParameter("use either --drain or --onto, and for one broker at a time")
+    bytes_per_second = parse_rate(throttle)
+    drained = parse_node(drain[0], "broker", "--drain") if drain else None
+    filled = parse_node(onto[0], "broker", "--onto") if onto else None
     with connected_admin(bootstrap_servers) as admin:
-        if wanted.drain is not None:
-            plan = plan_drain(admin, wanted.drain)
+        if drained is not None:
+            plan = plan_drain(admin, drained)
         else:
-            plan = plan_balance(admin) if wanted.onto is None else plan_fill(admin, wanted.onto)
+            plan = plan_balance(admin) if filled is None else plan_fill(admin, filled)
         print_plan(plan, as_json)
         if not execute:
             if plan.after and not as_json:

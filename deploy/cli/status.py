@@ -14,7 +14,7 @@ from ...client.operations.status.cluster_status import ClusterStatus, wait_until
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import StandingCluster, exists, no_cluster
 from ..terminal.output import Json, Servers, client_errors, reachable_servers, say
-from .nodes import FOLDER, Folder
+from .folder import FOLDER, Folder
 
 
 def status(

@@ -1,8 +1,10 @@
-"""Implements `klamm topics ...` and `klamm brokers`."""
+"""`klamm topics ...`."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
 
 from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.offsets import offsets_by_time
@@ -10,7 +12,6 @@ from ...client.operations.partitions import name_of
 from ...client.operations.status.health import is_under_replicated
 from ...client.operations.wording import id_list
 from ...client.structs import (
-    BrokerAddress,
     ConfigEntry,
     ConfigResource,
     ConfigResourceType,
@@ -21,6 +22,9 @@ from ...client.structs import (
 )
 from ...proto.errors import KafkaError, TopicAlreadyExistsError
 from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
     connected_admin,
     parse_pairs,
     print_json,
@@ -29,30 +33,52 @@ from ..terminal.output import (
     suggesting,
     without_empty_columns,
 )
-
-_RARE: Final = ("offline", "adding", "removing", "elr")
-"""Columns that are empty for a healthy topic, and then left out."""
-_GRPC_LISTENER: Final = "GRPC"
+from .arguments import Topic
+from .commands import command_group
+from .completion import complete_topic
 
 if TYPE_CHECKING:
     from ...client.admin import Admin
 
+commands = command_group()
 
-def create(
-    bootstrap_servers: str | None,
+_RARE: Final = ("offline", "adding", "removing", "elr")
+"""Columns that are empty for a healthy topic, and then left out."""
+
+Configs = Annotated[
+    list[str] | None, typer.Option("--config", metavar="KEY=VALUE", help="A topic setting. Can be repeated.")
+]
+
+
+@commands.command("create")
+@client_errors()
+def create_topic(
     name: str,
-    partitions: int | None,
-    replication_factor: int | None,
-    configs: list[str],
-    if_not_exists: bool,
-    as_json: bool,
+    partitions: Annotated[
+        int | None,
+        typer.Option(
+            "--partitions", "-p", help="The number of partitions. Default: the cluster-wide default (num.partitions)."
+        ),
+    ] = None,
+    replication_factor: Annotated[
+        int | None,
+        typer.Option(
+            "--replication-factor",
+            "-r",
+            help="The number of replicas of each partition. Default: 3, or the number of brokers if there are fewer.",
+        ),
+    ] = None,
+    config: Configs = None,
+    if_not_exists: Annotated[bool, typer.Option("--if-not-exists", help="Do nothing if the topic exists.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
 ) -> None:
-    """Creates one topic and prints its number of partitions and replicas."""
+    """Create a topic."""
     topic = NewTopic(
         name,
         num_partitions=-1 if partitions is None else partitions,
         replication_factor=-1 if replication_factor is None else replication_factor,
-        topic_configs=dict(parse_pairs(configs, "--config")),
+        topic_configs=dict(parse_pairs(config or [], "--config")),
     )
     with connected_admin(bootstrap_servers) as admin:
         try:
@@ -74,8 +100,10 @@ def create(
         )
 
 
-def list_all(bootstrap_servers: str | None, as_json: bool) -> None:
-    """Prints the name, the number of partitions and the replication factor of every topic."""
+@commands.command("list")
+@client_errors()
+def list_topics(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List all topics."""
     with connected_admin(bootstrap_servers) as admin:
         topics = admin.describe_topics()
         full = _full_brokers(admin)
@@ -89,13 +117,25 @@ def list_all(bootstrap_servers: str | None, as_json: bool) -> None:
         print("There are no topics. Create one with: klamm topics create NAME")
 
 
-def describe(
-    bootstrap_servers: str | None, names: list[str] | None, under_replicated: bool, unavailable: bool, as_json: bool
+@commands.command("describe")
+@client_errors()
+def describe_topics(
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The topics to show. Default: all.", autocompletion=complete_topic)
+    ] = None,
+    under_replicated: Annotated[
+        bool, typer.Option("--under-replicated-partitions", help="Show only partitions that lack an in-sync replica.")
+    ] = False,
+    unavailable: Annotated[
+        bool, typer.Option("--unavailable-partitions", help="Show only partitions that have no leader.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
 ) -> None:
-    """Prints the partitions and settings of topics, or only the partitions with one of these problems."""
+    """Show the partitions, leaders, replicas and settings of topics."""
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
-            topics = admin.describe_topics(names)
+            topics = admin.describe_topics(names or None)
         if under_replicated or unavailable:
             found = (_with_problems(topic, under_replicated, unavailable) for topic in topics)
             topics = [topic for topic in found if topic.partitions]
@@ -116,11 +156,19 @@ def describe(
         print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
 
 
-def offsets(bootstrap_servers: str | None, names: list[str] | None, as_json: bool) -> None:
-    """Prints the offsets at which the log of each partition starts and ends."""
+@commands.command("offsets")
+@client_errors()
+def topic_offsets(
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The topics to show. Default: all.", autocompletion=complete_topic)
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the first and the next offset of partitions."""
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
-            topics = admin.describe_topics(names)
+            topics = admin.describe_topics(names or None)
         described = [partition for topic in topics for partition in topic.partitions]
         partitions = [name_of(partition) for partition in described]
         found = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described)
@@ -134,11 +182,28 @@ def offsets(bootstrap_servers: str | None, names: list[str] | None, as_json: boo
         print("There are no topics.")
 
 
-def alter(
-    bootstrap_servers: str | None, name: str, partitions: int | None, configs: list[str], deleted: list[str]
+@commands.command("alter")
+@client_errors()
+def alter_topic(
+    name: Topic,
+    partitions: Annotated[
+        int | None, typer.Option("--partitions", "-p", help="The new number of partitions. It can only grow.")
+    ] = None,
+    config: Configs = None,
+    delete_config: Annotated[
+        list[str] | None,
+        typer.Option("--delete-config", metavar="KEY", help="Reset a setting to its default. Can be repeated."),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Changes one topic. Settings come first, because added partitions cannot be removed again."""
-    changes: dict[str, str | None] = {**dict(parse_pairs(configs, "--config")), **dict.fromkeys(deleted)}
+    """Add partitions to a topic, or change its settings."""
+    if partitions is None and not config and not delete_config:
+        raise typer.BadParameter("nothing to change; use --partitions, --config or --delete-config")
+    # Settings come first, because added partitions cannot be removed again.
+    changes: dict[str, str | None] = {
+        **dict(parse_pairs(config or [], "--config")),
+        **dict.fromkeys(delete_config or []),
+    }
     with connected_admin(bootstrap_servers) as admin, suggesting([name], admin.list_topics):
         if changes:
             admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes)])
@@ -147,34 +212,16 @@ def alter(
     say(f"Changed topic {name}.")
 
 
-def delete(bootstrap_servers: str | None, names: list[str]) -> None:
-    """Deletes topics."""
+@commands.command("delete")
+@client_errors()
+def delete_topics(
+    names: Annotated[list[str], typer.Argument(autocompletion=complete_topic)],
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Delete topics and all their records."""
     with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
         admin.delete_topics(names)
     say(f"Deleted topic{'s' if len(names) > 1 else ''} {', '.join(names)}.")
-
-
-def brokers(bootstrap_servers: str | None, as_json: bool) -> None:
-    """Prints every registered broker."""
-    with connected_admin(bootstrap_servers) as admin:
-        cluster = admin.describe_cluster()
-    if as_json:
-        print_json([broker._asdict() for broker in cluster.brokers])
-        return
-    rows = []
-    for broker in cluster.brokers:
-        state = "shutting down" if broker.in_controlled_shutdown else "fenced" if broker.fenced else "active"
-        if broker.in_maintenance:
-            state += ", in maintenance"
-        if broker.disk_state not in (None, "ok"):
-            state += f", disk {broker.disk_state}"
-        grpc_address = str(BrokerAddress(broker.host, broker.port))
-        kafka_address = next((at for name, at in broker.endpoints.items() if name != _GRPC_LISTENER), None)
-        rows.append(
-            (broker.broker_id, broker.worker_of, kafka_address, grpc_address, broker.rack, broker.broker_epoch, state)
-        )
-    columns = ("broker", "worker of", "Kafka", "gRPC", "rack", "epoch", "state")
-    print_table(*without_empty_columns(columns, rows, ("worker of", "Kafka", "rack")))
 
 
 def _with_problems(topic: TopicInfo, under_replicated: bool, unavailable: bool) -> TopicInfo:

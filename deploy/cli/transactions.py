@@ -1,4 +1,4 @@
-"""Implements `klamm transactions ...`."""
+"""`klamm transactions ...`: finds and ends open transactions."""
 
 from __future__ import annotations
 
@@ -6,42 +6,79 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ...client.admin import Admin
 from ...client.operations.wording import did_you_mean
 from ...client.structs import OpenTransaction, TransactionDescription
 from ...proto.errors import KafkaError, TransactionalIdNotFoundError
 from ...proto.identifiers import TopicPartition
-from ..terminal.output import connected_admin, print_json, print_table, say, without_empty_columns
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    connected_admin,
+    print_json,
+    print_table,
+    say,
+    without_empty_columns,
+)
+from .arguments import parse_state
+from .commands import command_group
+from .completion import complete_topic, complete_transactional_id
+
+if TYPE_CHECKING:
+    from ...client.admin import Admin
+
+commands = command_group()
 
 _STATES: Final = ("Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "Dead")
+_SECONDS_MAX: Final = 10**9
 
 
-def parse_state(text: str) -> str:
-    """Returns Kafka's name for the state of a transaction. :raises typer.BadParameter: there is no such state"""
-    for state in _STATES:
-        if state.lower() == text.lower():
-            return state
-    raise typer.BadParameter(f"{text!r} must be one of {', '.join(_STATES)}", param_hint="--state")
-
-
-def list_all(bootstrap_servers: str | None, states: list[str], older_than_s: float, as_json: bool) -> None:
-    """Prints the transactional ids."""
+@commands.command("list")
+@client_errors()
+def list_transactions(
+    state: Annotated[
+        list[str] | None,
+        typer.Option("--state", help="Show only ids in this state, such as Ongoing or Empty. Can be repeated."),
+    ] = None,
+    older_than: Annotated[
+        float,
+        typer.Option(
+            "--older-than",
+            min=0,
+            max=_SECONDS_MAX,
+            metavar="SECONDS",
+            help="Show only transactions that have been open for longer.",
+        ),
+    ] = 0,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """List the transactional ids and their states."""
+    states = [parse_state(text, _STATES) for text in state or ()]
     with connected_admin(bootstrap_servers) as admin:
-        found = admin.list_transactions(states, duration_filter_ms=int(older_than_s * 1000))
+        found = admin.list_transactions(states, duration_filter_ms=int(older_than * 1000))
     if as_json:
         print_json([entry._asdict() for entry in found])
     elif found:
         print_table(("transactional id", "producer id", "state"), found)
     else:
-        print("There are no transactions like this." if states or older_than_s else "There are no transactional ids.")
+        print("There are no transactions like this." if states or older_than else "There are no transactional ids.")
 
 
-def describe(bootstrap_servers: str | None, transactional_ids: list[str], as_json: bool) -> None:
-    """Prints transactional ids with all that is known about them."""
+@commands.command("describe")
+@client_errors()
+def describe_transactions(
+    transactional_ids: Annotated[
+        list[str], typer.Argument(help="The transactional ids to show.", autocompletion=complete_transactional_id)
+    ],
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the producers and partitions of transactional ids."""
     with connected_admin(bootstrap_servers) as admin, _suggesting(admin, transactional_ids):
         found = list(admin.describe_transactions(transactional_ids).values())
     if as_json:
@@ -63,16 +100,30 @@ def describe(bootstrap_servers: str | None, transactional_ids: list[str], as_jso
         print_table(*without_empty_columns(columns, [row], ("open since", "client id", "host", "partitions")))
 
 
-def find_hanging(bootstrap_servers: str | None, older_than_s: float, as_json: bool) -> None:
-    """Prints the transactions that keep readers of committed records waiting."""
-    before_ms = time.time() * 1000 - older_than_s * 1000
+@commands.command("find-hanging")
+@client_errors()
+def find_hanging(
+    older_than: Annotated[
+        float,
+        typer.Option(
+            "--older-than", min=0, max=_SECONDS_MAX, metavar="SECONDS", help="Leave out transactions that are newer."
+        ),
+    ] = 10,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show which transactions keep consumers waiting.
+
+    Consumers with isolation level read_committed read no further than to the first record of an open transaction.
+    """
+    before_ms = time.time() * 1000 - older_than * 1000
     with connected_admin(bootstrap_servers) as admin:
         found = [entry for entry in admin.list_open_transactions() if entry.since_ms <= before_ms]
     if as_json:
         print_json([_open_document(entry) for entry in found])
         return
     if not found:
-        print(f"No transaction has been open for more than {older_than_s:g} s.")
+        print(f"No transaction has been open for more than {older_than:g} s.")
         return
     columns = ("topic", "partition", "first offset", "records waiting", "open since", "transactional id", "client id")
     print_table((*columns, "host", "producer id", "state"), [_open_row(entry) for entry in found])
@@ -89,6 +140,75 @@ def find_hanging(bootstrap_servers: str | None, older_than_s: float, as_json: bo
         say(f"Brokers abort open ones when they time out. To do it now: klamm transactions abort {abortable[0]}")
     if any(map(_ends, owned)):
         say("One that ends is decided, and waits for its partitions. To see what is wrong there: klamm status")
+
+
+@commands.command("abort")
+@client_errors()
+def abort_transaction(
+    transactional_ids: Annotated[
+        list[str] | None,
+        typer.Argument(
+            help="Abort the open transaction of this id, and stop its producer.",
+            autocompletion=complete_transactional_id,
+        ),
+    ] = None,
+    topic: Annotated[
+        str | None,
+        typer.Option(
+            "--topic", "-t", help="Abort a transaction that hangs in this topic.", autocompletion=complete_topic
+        ),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="The partition in which it hangs.")
+    ] = None,
+    producer_id: Annotated[int | None, typer.Option("--producer-id", min=0, help="The id of its producer.")] = None,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Abort open transactions.
+
+    Name transactional ids, or for a transaction that hangs: --topic, --partition and --producer-id.
+    """
+    if transactional_ids:
+        if (topic, partition, producer_id) != (None, None, None):
+            raise typer.BadParameter("use either transactional ids, or --topic, --partition and --producer-id")
+        _abort_by_id(bootstrap_servers, transactional_ids)
+    elif topic is None or partition is None or producer_id is None:
+        raise typer.BadParameter("name a transactional id, or use --topic, --partition and --producer-id together")
+    else:
+        _abort_hanging(bootstrap_servers, topic, partition, producer_id)
+
+
+def _abort_by_id(bootstrap_servers: str | None, transactional_ids: list[str]) -> None:
+    """Aborts the open transactions of these ids, and fences their producers."""
+    with connected_admin(bootstrap_servers) as admin, _suggesting(admin, transactional_ids):
+        admin.describe_transactions(transactional_ids)  # the next step would create a missing one
+        admin.fence_producers(transactional_ids)
+    for name in transactional_ids:
+        say(f"Transactional id {name} has no open transaction any more. Its producer was stopped.")
+
+
+def _abort_hanging(bootstrap_servers: str | None, topic: str, partition: int, producer_id: int) -> None:
+    """Aborts a transaction in one partition. :raises KafkaError: it does not hang there"""
+    where = TopicPartition(topic, partition)
+    with connected_admin(bootstrap_servers) as admin:
+        for entry in admin.list_open_transactions():
+            if entry.topic_partition == where and entry.producer.producer_id == producer_id:
+                break
+        else:
+            raise KafkaError(f"producer {producer_id} has no open transaction in {where}")
+        if entry.transaction is not None:
+            name = entry.transaction.transactional_id
+            raise KafkaError(
+                f"the transaction belongs to transactional id {name!r} and may have other partitions; abort all of it "
+                f"with: klamm transactions abort {name}"
+            )
+        if entry.is_hidden:
+            raise KafkaError(
+                f"the transaction in {where} may belong to somebody: only users who may describe all transactional ids "
+                "can abort it"
+            )
+        admin.abort_transaction(entry.abort_spec)
+    say(f"Aborted the transaction of producer {producer_id} in {where}.")
 
 
 def _ends(owner: TransactionDescription) -> bool:
@@ -115,39 +235,6 @@ def _state(entry: OpenTransaction) -> str:
     if entry.transaction is None:
         return "hidden" if entry.is_hidden else "hangs"
     return "ends" if _ends(entry.transaction) else "open"
-
-
-def abort(bootstrap_servers: str | None, transactional_ids: list[str]) -> None:
-    """Aborts the open transactions of these ids, and fences their producers."""
-    with connected_admin(bootstrap_servers) as admin, _suggesting(admin, transactional_ids):
-        admin.describe_transactions(transactional_ids)  # the next step would create a missing one
-        admin.fence_producers(transactional_ids)
-    for name in transactional_ids:
-        say(f"Transactional id {name} has no open transaction any more. Its producer was stopped.")
-
-
-def abort_hanging(bootstrap_servers: str | None, topic: str, partition: int, producer_id: int) -> None:
-    """Aborts a transaction in one partition. :raises KafkaError: it does not hang there"""
-    where = TopicPartition(topic, partition)
-    with connected_admin(bootstrap_servers) as admin:
-        for entry in admin.list_open_transactions():
-            if entry.topic_partition == where and entry.producer.producer_id == producer_id:
-                break
-        else:
-            raise KafkaError(f"producer {producer_id} has no open transaction in {where}")
-        if entry.transaction is not None:
-            name = entry.transaction.transactional_id
-            raise KafkaError(
-                f"the transaction belongs to transactional id {name!r} and may have other partitions; abort all of it "
-                f"with: klamm transactions abort {name}"
-            )
-        if entry.is_hidden:
-            raise KafkaError(
-                f"the transaction in {where} may belong to somebody: only users who may describe all transactional ids "
-                "can abort it"
-            )
-        admin.abort_transaction(entry.abort_spec)
-    say(f"Aborted the transaction of producer {producer_id} in {where}.")
 
 
 @contextmanager

@@ -1,30 +1,36 @@
-"""Decides what `klamm up` starts: a new cluster with the given options, or the existing one in the folder."""
+"""`klamm up`, `down` and `clean`: start, stop and delete the cluster in a folder of this machine."""
 
 from __future__ import annotations
 
 import shlex
+import sys
+from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import typer
 
+from ...client.operations.status.health import is_majority
 from ...client.security import FILE_VARIABLE
 from ..machine.client_settings import FILES, settings_path
 from ..machine.errors import DeployError, PortInUseError
-from ..machine.layout import ClusterLayout
+from ..machine.layout import ClusterLayout, check_new_folder
 from ..machine.node_process import ProcessState
 from ..machine.ports import PortReservation
+from ..machine.removal import check_no_nodes, removable_folders, remove
 from ..machine.security_files import ADMIN, APP
-from ..machine.standing_cluster import ClusterPlan, StandingCluster
-from ..terminal.tables import shown_path
+from ..machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
+from ..terminal.output import say
+from ..terminal.tables import print_nodes, shown_path
+from .folder import FOLDER, Folder, option_for
 
 _DEFAULT: Final = ClusterPlan()
 
 
 @dataclass(frozen=True, slots=True)
-class Wishes:
+class UpOptions:
     """The options of `klamm up`. None means that the option was not given."""
 
     brokers: int | None
@@ -50,6 +56,140 @@ class Wishes:
         )
 
 
+def up(
+    brokers: Annotated[int | None, typer.Option(min=1, max=100, help="The number of brokers. Default: 3.")] = None,
+    controllers: Annotated[int | None, typer.Option(help="The number of controllers: 1, 3 or 5. Default: 3.")] = None,
+    broker_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The gRPC port of the first broker; the others follow. Default: 9192."),
+    ] = None,
+    controller_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The port of the first controller; the others follow. Default: 9292."),
+    ] = None,
+    kafka_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The Kafka port of the first broker; the others follow. Default: 9092."),
+    ] = None,
+    http_port: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=65335,
+            help="The port for metrics of the first process; the others follow. Default: 9404, or other free ones.",
+        ),
+    ] = None,
+    combined: Annotated[
+        bool,
+        typer.Option("--combined", help="Run brokers and controllers in shared processes, which need less memory."),
+    ] = False,
+    secure: Annotated[
+        bool,
+        typer.Option("--secure", help="Clients need TLS and a login, and may do only what ACLs allow. For tests."),
+    ] = False,
+    folder: Folder = FOLDER,
+) -> None:
+    """Start a cluster in the background. If this folder has a stopped one, start that again."""
+    if controllers not in (None, 1, 3, 5):
+        raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
+    options = UpOptions(brokers, controllers, broker_port, controller_port, kafka_port, http_port, combined, secure)
+    if not exists(folder):
+        check_new_folder(folder)
+        check_no_nodes(folder)
+        check_ports(options.plan())
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with lock(folder):
+        is_existing = exists(folder)
+        cluster = existing_cluster(folder, options) if is_existing else StandingCluster.create(folder, options.plan())
+        states = cluster.states()
+        is_new_start = set(states.values()) == {ProcessState.DOWN}
+        if is_new_start:
+            try:
+                cluster.start(on_progress=print)
+            except PortInUseError as error:
+                raise DeployError(
+                    f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
+                ) from error
+        print_nodes(cluster.status())
+    if is_new_start:
+        _print_addresses(cluster.layout, folder)
+    else:
+        _report_running_cluster(cluster.layout, states, folder)
+
+
+def down(folder: Folder = FOLDER) -> None:
+    """Stop the cluster. Its data is kept."""
+    if not exists(folder):
+        check_no_nodes(folder)
+        say(f"There is no cluster in {folder}.")
+        return
+    with lock(folder):
+        cluster = StandingCluster.load(folder)
+        were_up = {name for name, state in cluster.states().items() if state is not ProcessState.DOWN}
+        was_down = not were_up
+        killed = cluster.stop(on_progress=print)
+        not_closed = [spec for spec in cluster.layout.brokers if spec.name in were_up and not spec.was_closed]
+    if killed:
+        say(f"klamm: killed, because they did not stop in time: {', '.join(killed)}", sys.stderr)
+    for spec in not_closed:
+        if spec.process not in killed:
+            say(f"klamm: {spec.name} did not close its logs cleanly; see {spec.log_path}", sys.stderr)
+    if killed or not_closed:
+        raise typer.Exit(1)
+    print("The cluster is not running." if was_down else "The cluster has stopped. Its data is kept.")
+
+
+def clean(
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    folder: Folder = FOLDER,
+) -> None:
+    """Delete the cluster in this folder with all its data. It must be stopped first. Other files are kept."""
+    if not exists(folder):
+        check_no_nodes(folder)
+        say(f"There is no cluster in {folder}.")
+        return
+    removable_folders(folder)  # no question about a cluster that cannot be deleted
+    if not yes and not typer.confirm(f"Delete the cluster in {folder.absolute()} with all topics and records?"):
+        raise typer.Exit(1)
+    with lock(folder):
+        left = remove(folder)
+    say(f"Deleted the cluster in {folder}.")
+    if left:
+        say(f"Other files in the folder were kept: {', '.join(left)}")
+
+
+def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
+    print("The cluster is running. Bootstrap servers:")
+    print(f"  Kafka clients:  {layout.kafka_bootstrap_servers}")
+    print(f"  Klamm clients:  {layout.bootstrap_servers}")
+    print(f"  Prometheus:     {', '.join(layout.metrics_urls)}")
+    if layout.is_secure:
+        print_logins(layout, option_for(folder))
+    say(f"Data and logs are in {shown_path(layout.folder)}.")
+
+
+def _report_running_cluster(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:
+    """Says how to bring back the nodes that are not running. The exit code is 1 if there are any."""
+    verbs = {ProcessState.DOWN: "start", ProcessState.PAUSED: "resume", ProcessState.CUT_OFF: "reconnect"}
+    one_per_process = {spec.process: spec.name for spec in layout.nodes}.values()
+    missing = {name: verbs[state] for name, state in states.items() if state in verbs and name in one_per_process}
+    if not missing:
+        print("The cluster is already running.")
+        return
+    votes = [not spec.is_combined or states[spec.name] is ProcessState.RUNNING for spec in layout.controllers]
+    only_down = set(states.values()) <= {ProcessState.DOWN, ProcessState.RUNNING}
+    if not is_majority(sum(votes) + 1, len(votes)) and only_down:
+        # A controller in its own process can start without a quorum. One that shares a process with a broker would
+        # wait.
+        raise DeployError(
+            "too few controllers are running for a quorum; run `klamm down` and then `klamm up` (data is kept)"
+        )
+    print("Some nodes of the cluster are not running. To bring them back:")
+    for name, verb in missing.items():
+        print(f"  klamm {name.replace('-', f' {verb} ')}{option_for(folder)}")
+    raise typer.Exit(1)
+
+
 def check_ports(plan: ClusterPlan) -> None:
     """Checks that the ports of a new cluster are free, before they are stored in its configuration.
 
@@ -68,7 +208,7 @@ def check_ports(plan: ClusterPlan) -> None:
         raise DeployError(f"{next(iter(taken.values()))}; choose other ports with {' and '.join(taken)}")
 
 
-def existing_cluster(folder: Path, wishes: Wishes) -> StandingCluster:
+def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
     """Loads the cluster in this folder.
 
     :raises typer.BadParameter: it does not match the options
@@ -76,32 +216,32 @@ def existing_cluster(folder: Path, wishes: Wishes) -> StandingCluster:
     cluster = StandingCluster.load(folder)
     is_down = set(cluster.states().values()) == {ProcessState.DOWN}
     if not cluster.layout.kafka_bootstrap_servers and is_down:
-        cluster = cluster.with_kafka_ports(wishes.kafka_port)
+        cluster = cluster.with_kafka_ports(options.kafka_port)
     if not cluster.layout.http_ports and is_down:
         cluster = cluster.with_metrics()
     if not cluster.layout.network.is_closed and is_down:
         cluster = cluster.with_sockets()
     layout = cluster.layout
-    asked_and_there = (
-        ("brokers", wishes.brokers, len(layout.brokers)),
-        ("controllers", wishes.controllers, len(layout.controllers)),
-        ("broker-port", wishes.broker_port, layout.brokers[0].port),
-        ("controller-port", wishes.controller_port, layout.controllers[0].port),
-        ("kafka-port", wishes.kafka_port, layout.brokers[0].kafka_port),
-        ("http-port", wishes.http_port, layout.brokers[0].http_port),
+    requested_and_actual = (
+        ("brokers", options.brokers, len(layout.brokers)),
+        ("controllers", options.controllers, len(layout.controllers)),
+        ("broker-port", options.broker_port, layout.brokers[0].port),
+        ("controller-port", options.controller_port, layout.controllers[0].port),
+        ("kafka-port", options.kafka_port, layout.brokers[0].kafka_port),
+        ("http-port", options.http_port, layout.brokers[0].http_port),
     )
-    for name, asked, there in asked_and_there:
-        if asked is not None and asked != there:
+    for name, requested, actual in requested_and_actual:
+        if requested is not None and requested != actual:
             message = (
-                f"the cluster in {folder} has {there}; delete it with `klamm clean`, or use --folder for another one"
+                f"the cluster in {folder} has {actual}; delete it with `klamm clean`, or use --folder for another one"
             )
             raise typer.BadParameter(message, param_hint=f"--{name}")
-    if wishes.combined and not layout.is_combined:
+    if options.combined and not layout.is_combined:
         message = (
             f"the cluster in {folder} runs brokers and controllers in separate processes; delete it with `klamm clean`"
         )
         raise typer.BadParameter(message, param_hint="--combined")
-    if wishes.secure and not layout.is_secure:
+    if options.secure and not layout.is_secure:
         message = f"the cluster in {folder} was created without logins; delete it with `klamm clean`"
         raise typer.BadParameter(message, param_hint="--secure")
     return cluster

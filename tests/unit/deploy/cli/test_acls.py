@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import typer
-from klamm.deploy.cli.acls import Grant, add, entries, filters, parse_pattern_type, parse_role, resources
+from klamm.deploy.cli.acls import Grant, check_new, entries, filters, parse_pattern_type, parse_role, resources
 from klamm.proto.access_control import (
     CLUSTER_NAME,
     AccessControlEntry,
@@ -103,7 +103,7 @@ def test_without_a_principal_all_acls_of_a_resource_are_meant_and_otherwise_exac
 def test_a_denial_that_would_protect_nothing_is_refused(topic: str, principal: str, host: str, said: str) -> None:
     chosen = resources([topic], None, False, None)
     with pytest.raises(typer.BadParameter, match=said):
-        add("127.0.0.1:1", entries(chosen, LITERAL, Grant([], [], [principal], [host]), None), False)
+        check_new(entries(chosen, LITERAL, Grant([], [], [principal], [host]), None))
 
 
 @pytest.mark.parametrize(("name", "pattern_type"), [("*", PatternType.PREFIXED), ("shop-*", LITERAL)])
@@ -113,4 +113,4 @@ def test_a_star_that_does_not_stand_for_all_names_is_refused(name: str, pattern_
     for chosen in (resources([name], None, False, None), resources(None, [name], False, None)):
         denial = entries(chosen, pattern_type, Grant([], [], ["User:ann"], []), None)
         with pytest.raises(typer.BadParameter, match=f"use the pattern type {other_type}"):
-            add("127.0.0.1:1", denial, False)
+            check_new(denial)

@@ -1,0 +1,72 @@
+"""Arguments that several commands take, and how to read them. Mistakes raise `typer.BadParameter`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Annotated, Final
+
+import typer
+
+from ...client.operations.partitions import Scope
+from .completion import complete_topic
+
+Topic = Annotated[str, typer.Argument(autocompletion=complete_topic)]
+
+_NAME: Final = re.compile(r"(?:([a-z]+)-)?(\d{1,9})")
+_COMBINED: Final = "node"
+
+
+def parse_node(text: str, role: str, hint: str = "N") -> int:
+    """Returns the number of a node. `role` is "broker" or "controller"; "node-2" is the process of both.
+
+    :raises typer.BadParameter: the text names no node, or one with another role
+    """
+    found = _NAME.fullmatch(text.strip().lower())
+    if found is None or found[1] not in (None, role, _COMBINED):
+        raise typer.BadParameter(f"{text!r} must be a {role}, such as 2 or {role}-2", param_hint=hint)
+    return int(found[2])
+
+
+def parse_brokers(text: str, hint: str) -> list[int]:
+    """Reads "1,2,3" or "broker-1,broker-2". :raises typer.BadParameter: it has another form, or names a broker twice"""
+    brokers = [parse_node(part, "broker", hint) for part in text.split(",")]
+    if len(set(brokers)) < len(brokers):
+        raise typer.BadParameter(f"{text!r} names a broker twice", param_hint=hint)
+    return brokers
+
+
+def parse_scope(texts: list[str], hint: str = "--topic") -> Scope:
+    """Reads "TOPIC" and "TOPIC:0,2" texts. :raises typer.BadParameter: one has another form"""
+    scope: dict[str, frozenset[int]] = {}
+    for text in texts:
+        topic, separator, numbers = text.partition(":")
+        listed = numbers.split(",") if separator else []
+        if not topic or not all(number.isascii() and number.isdigit() for number in listed):
+            raise typer.BadParameter(f"{text!r} must have the form TOPIC or TOPIC:0,2", param_hint=hint)
+        partitions = frozenset(map(int, listed))
+        known = scope.get(topic)
+        scope[topic] = partitions if known is None else known | partitions if known and partitions else frozenset()
+    return scope
+
+
+def parse_time(text: str, option: str = "--timestamp") -> int:
+    """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
+    if text.isascii() and text.isdigit():
+        return int(text)
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise typer.BadParameter(
+            f"{text!r} must be a time such as 2026-01-31T12:00:00, or milliseconds since 1970", param_hint=option
+        ) from None
+    return int(moment.timestamp() * 1000)
+
+
+def parse_state(text: str, states: Sequence[str]) -> str:
+    """Returns Kafka's spelling of a state. :raises typer.BadParameter: it is none of these"""
+    for state in states:
+        if state.lower() == text.lower():
+            return state
+    raise typer.BadParameter(f"{text!r} must be one of {', '.join(states)}", param_hint="--state")
