@@ -77,20 +77,21 @@ class KlammContainer(DockerContainer):
         """
         super().start()
         try:
-            self._tell_addresses()
+            self._advertise_addresses()
             self._wait_until_ready(timeout)
         except BaseException:
             self.stop()
             raise
         return self
 
-    def _tell_addresses(self) -> None:
-        told = {
+    def _advertise_addresses(self) -> None:
+        advertised = {
             f"KAFKA://0.0.0.0:{KAFKA_PORT}": f"KAFKA://{self.kafka_bootstrap_servers}",
             f"GRPC://0.0.0.0:{GRPC_PORT}": f"GRPC://{self.bootstrap_servers}",
             f"INSIDE://0.0.0.0:{INSIDE_PORT}": f"INSIDE://{self.inside_bootstrap_servers}",
         }
-        text = f"export KAFKA_LISTENERS={','.join(told)} KAFKA_ADVERTISED_LISTENERS={','.join(told.values())}"
+        listeners, addresses = ",".join(advertised), ",".join(advertised.values())
+        text = f"export KAFKA_LISTENERS={listeners} KAFKA_ADVERTISED_LISTENERS={addresses}"
         write = f'echo "$TEXT" > {_ADDRESSES}.new && mv {_ADDRESSES}.new {_ADDRESSES}'
         done = self.get_wrapped_container().exec_run(["sh", "-c", write], environment={"TEXT": text})
         if done.exit_code != 0:

@@ -18,7 +18,7 @@ from ...proto.broker_pb2 import TopicDescription
 from ..local import LocalCluster
 from ..machine.errors import ClusterStateError
 from .load import AckLedger
-from .view import Mood
+from .view import EventKind
 
 WARM_UP_SECONDS: Final = 2.0
 BETWEEN_SECONDS: Final = 1.5
@@ -57,7 +57,7 @@ class FaultScript:
     """Runs the faults on a cluster under load."""
 
     def __init__(
-        self, cluster: LocalCluster, topic: str, ledger: AckLedger, *, announce: Callable[[str, Mood], None]
+        self, cluster: LocalCluster, topic: str, ledger: AckLedger, *, announce: Callable[[str, EventKind], None]
     ) -> None:
         self._cluster = cluster
         self._topic = topic
@@ -89,7 +89,7 @@ class FaultScript:
         )
         self._announce(f"broker-{successor} leads partition 0 now", "recovery")
         self._pause(BETWEEN_SECONDS)
-        self._announce(f"start broker-{leader}", "news")
+        self._announce(f"start broker-{leader}", "info")
         self._cluster.start_node(leader)
         self._wait(self._all_in_sync, "all replicas to be in sync")
         self._end(measured, f"kill -9 of the leader (broker-{leader})")
@@ -101,7 +101,7 @@ class FaultScript:
         successor = self._wait(self._another_controller_than(active), "another active controller")
         self._announce(f"{successor} is the active controller now", "recovery")
         self._pause(BETWEEN_SECONDS)
-        self._announce(f"start {active}", "news")
+        self._announce(f"start {active}", "info")
         self._cluster.start_node(active)
         self._wait(self._cluster.observer.quorum_is_whole, "all controllers to catch up")
         self._end(measured, f"kill -9 of the active controller ({active})")
@@ -111,9 +111,9 @@ class FaultScript:
         measured = self._begin(f"SIGSTOP broker-{follower}, a follower of partition 0")
         self._cluster.pause(follower)
         self._wait(lambda: self._is_out_of_every_isr(follower), f"broker-{follower} to drop out of all ISRs")
-        self._announce(f"broker-{follower} has dropped out of all ISRs", "news")
+        self._announce(f"broker-{follower} has dropped out of all ISRs", "info")
         self._pause(STOPPED_SECONDS)
-        self._announce(f"SIGCONT broker-{follower}", "news")
+        self._announce(f"SIGCONT broker-{follower}", "info")
         self._cluster.resume(follower)
         self._wait(self._all_in_sync, "all replicas to be in sync")
         self._end(measured, f"SIGSTOP of a follower (broker-{follower})")

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
     from ...proto.broker_pb2 import PartitionDescription
 
-Mood = Literal["news", "fault", "recovery"]
+EventKind = Literal["info", "fault", "recovery"]
 """What an event means for the cluster, which gives its color."""
-MOOD_STYLES: Final[dict[Mood, str]] = {"news": "", "fault": "bold red", "recovery": "green"}
+EVENT_STYLES: Final[dict[EventKind, str]] = {"info": "", "fault": "bold red", "recovery": "green"}
 EVENTS_KEPT: Final = 100
 CHANGE_SHOWN_SECONDS: Final = 4.0
 """A new leader is highlighted for this long."""
@@ -41,7 +41,7 @@ class View(Protocol):
 
     def __enter__(self) -> View: ...
     def __exit__(self, *_: object) -> None: ...
-    def event(self, text: str, mood: Mood = "news") -> None:
+    def event(self, text: str, kind: EventKind = "info") -> None:
         """Shows an event."""
 
     def show(self, snapshot: Snapshot) -> None:
@@ -83,7 +83,7 @@ class PlainView:
     def __exit__(self, *_: object) -> None:
         pass
 
-    def event(self, text: str, mood: Mood = "news") -> None:
+    def event(self, text: str, kind: EventKind = "info") -> None:
         """Prints the event with the time."""
         print(f"{self._rates.elapsed:6.1f} s  {text}", flush=True)
 
@@ -106,7 +106,7 @@ class LiveView:
 
     def __init__(self, console: Console | None = None) -> None:
         self._rates = Rates()
-        self._events: deque[tuple[str, Mood]] = deque(maxlen=EVENTS_KEPT)
+        self._events: deque[tuple[str, EventKind]] = deque(maxlen=EVENTS_KEPT)
         self._console = console
         self._live: Live | None = None
         self._shown: tuple[Snapshot, int, int] | None = None  # with the acknowledged and consumed records per second
@@ -123,9 +123,9 @@ class LiveView:
         if self._live is not None:
             self._live.stop()
 
-    def event(self, text: str, mood: Mood = "news") -> None:
+    def event(self, text: str, kind: EventKind = "info") -> None:
         """Shows the latest events below the table."""
-        self._events.append((f"{self._rates.elapsed:6.1f} s  {text}", mood))
+        self._events.append((f"{self._rates.elapsed:6.1f} s  {text}", kind))
         self._draw()
 
     def show(self, snapshot: Snapshot) -> None:
@@ -159,7 +159,7 @@ class LiveView:
         bar.add_row(done)
         # The table has a header and a rule. The numbers, a bar and two empty lines follow. The cursor needs a line.
         free = height - len(snapshot.partitions) - 7
-        events = [Text(text, MOOD_STYLES[mood]) for text, mood in _newest(self._events, width, free)]
+        events = [Text(text, EVENT_STYLES[kind]) for text, kind in _newest(self._events, width, free)]
         numbers = Text(counts, no_wrap=True, overflow="ellipsis")
         return Group(self._table(snapshot), Text(), numbers, bar, Text(), *events)
 
@@ -186,9 +186,9 @@ class LiveView:
         return table
 
 
-def _newest(events: Iterable[tuple[str, Mood]], width: int, lines_max: int) -> list[tuple[str, Mood]]:
+def _newest(events: Iterable[tuple[str, EventKind]], width: int, lines_max: int) -> list[tuple[str, EventKind]]:
     """Returns the latest lines of the events. A long event has several."""
-    lines = [(line, mood) for text, mood in events for line in wrap(text, width, subsequent_indent=" " * 10)]
+    lines = [(line, kind) for text, kind in events for line in wrap(text, width, subsequent_indent=" " * 10)]
     return lines[-max(1, lines_max) :]
 
 

@@ -210,21 +210,21 @@ def _complete_listeners(found: dict[str, str], roles: frozenset[str], hostname: 
         else:  # one address serves all
             listeners = [each for each in listeners if each.name != INSIDE_LISTENER]
     controllers = _controller_names(found)
-    told = []
+    for_clients = []
     for at, (name, host, port) in enumerate(listeners):
         if name.upper() in controllers:
             continue
         listeners[at] = _Listener(name, host or _ANYWHERE, port)
         given = advertised.pop(name.upper(), None)
         if given is not None:
-            told.append(given._replace(host=given.host or own_name))
+            for_clients.append(given._replace(host=given.host or own_name))
         elif listeners[at].host == _ANYWHERE:
-            told.append(_Listener(name, own_name, port))
+            for_clients.append(_Listener(name, own_name, port))
     protocols = found.get(PROTOCOL_MAP, "")
     if any(each.name.upper() == INSIDE_LISTENER for each in listeners) and f"{INSIDE_LISTENER}:" not in protocols:
         found[PROTOCOL_MAP] = ",".join(filter(None, (protocols, f"{INSIDE_LISTENER}:PLAINTEXT")))
     found["listeners"] = ",".join(map(str, listeners))
-    found["advertised.listeners"] = ",".join(map(str, (*told, *advertised.values())))
+    found["advertised.listeners"] = ",".join(map(str, (*for_clients, *advertised.values())))
 
 
 # --- settings of the whole cluster -----------------------------------------------------------------------------------

@@ -1,8 +1,8 @@
 """What a program and its launcher (`klamm.deploy.node.launcher`) say to each other.
 
-An order goes through a socket: which node to start, with which arguments, folder, environment and files. News of the
-node come back through its own pipe, one line each: first "started PID START_TIME" or "refused REASON", and at the end
-"ended EXIT_CODE".
+An order goes through a socket: which node to start, with which arguments, folder, environment and files. The node's
+status comes back through its own pipe, one line for each change: first "started PID START_TIME" or "refused REASON",
+and at the end "ended EXIT_CODE".
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ class LaunchOrder:
     folder: str
     environment: Mapping[str, str]
 
-    def send(self, launcher: socket.socket, *, stdout: int, stderr: int, news: int) -> None:
+    def send(self, launcher: socket.socket, *, stdout: int, stderr: int, status_fd: int) -> None:
         """Sends the order with the descriptors that the node writes to. :raises OSError: the launcher has ended"""
         text = json.dumps(asdict(self)).encode()
-        socket.send_fds(launcher, [_LENGTH.pack(len(text))], [stdout, stderr, news])
+        socket.send_fds(launcher, [_LENGTH.pack(len(text))], [stdout, stderr, status_fd])
         launcher.sendall(text)
 
     @classmethod
@@ -48,8 +48,8 @@ class LaunchOrder:
             for descriptor in descriptors:
                 os.close(descriptor)
             return None
-        stdout, stderr, news = descriptors
-        return cls(**json.loads(text)), (stdout, stderr, news)
+        stdout, stderr, status_fd = descriptors
+        return cls(**json.loads(text)), (stdout, stderr, status_fd)
 
 
 def _receive_text(owner: socket.socket, header: bytes) -> bytes | None:
@@ -64,10 +64,10 @@ def _receive_text(owner: socket.socket, header: bytes) -> bytes | None:
     return bytes(text)
 
 
-def tell(news: int, kind: str, what: object) -> bool:
-    """Writes a line of news. Returns False if nobody can read it any more."""
+def write_status(status_fd: int, kind: str, what: object) -> bool:
+    """Writes a line to the status pipe. Returns False if nobody can read it any more."""
     try:
-        os.write(news, f"{kind} {what}\n".encode())
+        os.write(status_fd, f"{kind} {what}\n".encode())
     except BrokenPipeError:
         return False
     return True

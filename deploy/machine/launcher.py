@@ -57,14 +57,14 @@ class ChildProcess(Protocol):
 class ForkedProcess:
     """A process that the launcher has forked. Its exit code is as that of subprocess.Popen."""
 
-    def __init__(self, pid: int, start_time: str, stdout: IO[bytes], news: IO[bytes]) -> None:
+    def __init__(self, pid: int, start_time: str, stdout: IO[bytes], status_pipe: IO[bytes]) -> None:
         self.pid = pid
         self.start_time = start_time
         self.stdout: IO[bytes] | None = stdout
-        self._news = news
+        self._status_pipe = status_pipe
         self._exit_code: int | None = None
         self._lock = threading.Lock()
-        weakref.finalize(self, news.close)
+        weakref.finalize(self, status_pipe.close)
 
     @property
     def is_running(self) -> bool:
@@ -74,11 +74,11 @@ class ForkedProcess:
         """Waits until the process has ended, and returns its exit code."""
         with self._lock:
             if self._exit_code is None:
-                kind, _, code = self._news.readline().decode().partition(" ")
-                while not kind and self.is_running:  # the launcher is gone, and nobody else tells
+                kind, _, code = self._status_pipe.readline().decode().partition(" ")
+                while not kind and self.is_running:  # the launcher is gone, and nobody else reports the exit
                     time.sleep(_POLL_SECONDS)
                 self._exit_code = int(code) if kind == ENDED else _LOST_EXIT_CODE
-                self._news.close()
+                self._status_pipe.close()
             return self._exit_code
 
     def kill(self) -> None:
@@ -124,28 +124,28 @@ class _Launcher:
     def start(self, order: LaunchOrder, log: IO[bytes]) -> ForkedProcess | None:
         """Returns None if it cannot start this process."""
         stdout, their_stdout = os.pipe()
-        news, their_news = os.pipe()
-        output, told = os.fdopen(stdout, "rb"), os.fdopen(news, "rb")
+        status_fd, their_status_fd = os.pipe()
+        output, status_pipe = os.fdopen(stdout, "rb"), os.fdopen(status_fd, "rb")
         try:
-            order.send(self._socket, stdout=their_stdout, stderr=log.fileno(), news=their_news)
+            order.send(self._socket, stdout=their_stdout, stderr=log.fileno(), status_fd=their_status_fd)
             response = select.poll()  # select() fails in programs with more than 1024 open files
-            response.register(told, select.POLLIN)
+            response.register(status_pipe, select.POLLIN)
             hangs = not response.poll(_RESPONSE_SECONDS_MAX * 1000)
         except OSError:
             hangs = True
         finally:
             os.close(their_stdout)
-            os.close(their_news)
+            os.close(their_status_fd)
         if hangs:
-            self._process.kill()  # now the pipe ends, or has the news of a node that was forked at the last moment
-        kind, _, what = told.readline().decode().strip().partition(" ")
+            self._process.kill()  # now the pipe ends, or has the status of a node that was forked at the last moment
+        kind, _, what = status_pipe.readline().decode().strip().partition(" ")
         if kind != STARTED:
             self.is_usable = kind == ENDED  # otherwise it would refuse the next node, too
             output.close()
-            told.close()
+            status_pipe.close()
             return None
         pid, _, start_time = what.partition(" ")
-        node = ForkedProcess(int(pid), start_time, output, told)
+        node = ForkedProcess(int(pid), start_time, output, status_pipe)
         self._nodes.add(node)
         return node
 

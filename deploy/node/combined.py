@@ -154,14 +154,14 @@ class CombinedNode:
         }
         now_s = asyncio.get_running_loop().time
         began_s = with_majority_s = now_s()
-        told: Need | None = None
+        logged: Need | None = None
         while (need := needed_by(config.controller.node_id, controller.voters, controller.image)) != Need.NOBODY:
             if controller.reaches_majority:
                 with_majority_s = now_s()
             if now_s() - with_majority_s >= WITHOUT_MAJORITY_SECONDS or now_s() - began_s >= patience_s[need]:
                 logger.warning("controller_leaves node=%d needed_by=%s", config.controller.node_id, need.name.lower())
                 return
-            if need is not told:
+            if need is not logged:
                 logger.info("controller_stays node=%d needed_by=%s", config.controller.node_id, need.name.lower())
-                told = need
+                logged = need
             await asyncio.sleep(_LOOK_SECONDS)

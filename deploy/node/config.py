@@ -62,22 +62,22 @@ class CombinedConfig:
     @classmethod
     def from_properties(cls, properties: Mapping[str, str]) -> CombinedConfig:
         """Reads the lines of a file. :raises KafkaConfigurationError: something in them is not valid."""
-        complaints = ConfigErrors()
+        errors = ConfigErrors()
         roles = frozenset({"broker", "controller"})
-        translation = from_kafka(without_process_roles(properties, "klamm.deploy.node"), roles, complaints)
+        translation = from_kafka(without_process_roles(properties, "klamm.deploy.node"), roles, errors)
         properties = translation.properties
-        with complaints.about():
+        with errors.about():
             _DEFINITION.check_names(properties)
         of_controller = _of(CONTROLLER_DEFINITION, properties, for_controller=True)
-        controller = complaints.result(lambda: ControllerConfig.from_properties(of_controller, complaints))
+        controller = errors.result(lambda: ControllerConfig.from_properties(of_controller, errors))
         of_broker = _of(BROKER_DEFINITION, properties, for_controller=False)
-        if VOTERS.name in complaints.faulty or not {VOTERS.name, BOOTSTRAP.name} & set(properties):
-            complaints.faulty.add(BOOTSTRAP.name)
+        if VOTERS.name in errors.faulty or not {VOTERS.name, BOOTSTRAP.name} & set(properties):
+            errors.faulty.add(BOOTSTRAP.name)
         elif VOTERS.name in properties:
             voters = parse_voters(properties[VOTERS.name]).values()
             of_broker.setdefault(BOOTSTRAP.name, ",".join(map(str, voters)))
-        broker = complaints.result(lambda: BrokerConfig.from_properties(of_broker, complaints))
-        complaints.check()
+        broker = errors.result(lambda: BrokerConfig.from_properties(of_broker, errors))
+        errors.check()
         config = cls(controller, broker, (*translation.remarks, *controller.remarks, *broker.remarks))
         if config.broker.log_dir.resolve() == controller.metadata_log_dir.resolve():
             raise KafkaConfigurationError(

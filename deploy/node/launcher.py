@@ -24,7 +24,7 @@ import socket
 import sys
 from typing import Final
 
-from ..machine.launch_order import ENDED, REFUSED, STARTED, LaunchOrder, tell
+from ..machine.launch_order import ENDED, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
 from .shown_arguments import show_arguments
 
@@ -46,7 +46,7 @@ class Launcher:
         self._can_fork = can_fork
         self._poll = select.poll()  # unlike epoll it has no descriptor, which a fork would inherit
         self._poll.register(owner, select.POLLIN)
-        self._nodes: dict[int, tuple[int, int]] = {}  # pid and news, by pidfd
+        self._nodes: dict[int, tuple[int, int]] = {}  # pid and status pipe, by pidfd
 
     def run(self) -> LaunchOrder | None:
         """Returns None when there are no more orders. In each forked process it returns the order for it."""
@@ -61,14 +61,14 @@ class Launcher:
                     return None
                 if received is None:
                     return None
-                order, (stdout, stderr, news) = received
-                if self._fork(order, news):
-                    _become(order, stdout, stderr, news)
+                order, (stdout, stderr, status_fd) = received
+                if self._fork(order, status_fd):
+                    _become(order, stdout, stderr, status_fd)
                     return order
                 os.close(stdout)
                 os.close(stderr)
 
-    def _fork(self, order: LaunchOrder, news: int) -> bool:
+    def _fork(self, order: LaunchOrder, status_fd: int) -> bool:
         """Returns True in the new process, and False in this one."""
         try:
             if not self._can_fork:
@@ -81,8 +81,8 @@ class Launcher:
             gc.freeze()  # a collection in a node would write to all these objects, and so copy their pages
             pid = os.fork()
         except Exception as error:  # noqa: BLE001 - whatever it is, a plain start shows it better
-            tell(news, REFUSED, repr(error).replace("\n", " "))
-            os.close(news)
+            write_status(status_fd, REFUSED, repr(error).replace("\n", " "))
+            os.close(status_fd)
             return False
         if pid == 0:
             self._owner.close()
@@ -91,17 +91,17 @@ class Launcher:
                 os.close(other)
             return True
         pidfd = os.pidfd_open(pid)
-        self._nodes[pidfd] = pid, news
+        self._nodes[pidfd] = pid, status_fd
         self._poll.register(pidfd, select.POLLIN)
         return False
 
     def _collect(self, pidfd: int) -> None:
-        pid, news = self._nodes.pop(pidfd)
+        pid, status_fd = self._nodes.pop(pidfd)
         self._poll.unregister(pidfd)
         os.close(pidfd)
         _, status = os.waitpid(pid, 0)
-        tell(news, ENDED, os.waitstatus_to_exitcode(status))
-        os.close(news)
+        write_status(status_fd, ENDED, os.waitstatus_to_exitcode(status))
+        os.close(status_fd)
 
 
 def main() -> int:
@@ -134,7 +134,7 @@ def import_program(name: str) -> None:
             import_first_routes()
 
 
-def _become(order: LaunchOrder, stdout: int, stderr: int, news: int) -> None:
+def _become(order: LaunchOrder, stdout: int, stderr: int, status_fd: int) -> None:
     """Makes this fork the process that the command line of the order would have started."""
     os.setsid()
     os.dup2(stdout, 1)
@@ -146,9 +146,9 @@ def _become(order: LaunchOrder, stdout: int, stderr: int, news: int) -> None:
     if not show_arguments(order.command, order.environment):
         os._exit(1)
     os.chdir(order.folder)
-    if not tell(news, STARTED, f"{os.getpid()} {process_start_time(os.getpid())}"):
+    if not write_status(status_fd, STARTED, f"{os.getpid()} {process_start_time(os.getpid())}"):
         os._exit(0)  # the owner has ended, and its reaper may have looked for this process too early
-    os.close(news)
+    os.close(status_fd)
 
 
 if __name__ == "__main__":

@@ -57,8 +57,8 @@ async def _unreadable(request: Request) -> frozenset[int]:
     visit, name = visit_of(request), request.path_params["topic"]
     (topic,) = await visit.admin().describe_topics([name])
     led = {(name, each.partition) for each in topic.partitions} - await visit.desk.watcher.without_leader()
-    told = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
-    return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in told)
+    ends = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
+    return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in ends)
 
 
 async def page(request: Request) -> Response:
@@ -113,8 +113,8 @@ async def live(request: Request) -> Response:
         yield ": connected\n\n"
         with suppress(KafkaError):  # the browser connects again, and hears of it then
             async for record in tail(desk.settings, query, desk.contents):
-                told = {"time": _time(record.timestamp), **asdict(record)}
-                yield f"data: {json.dumps(told)}\n\n"
+                event = {"time": _time(record.timestamp), **asdict(record)}
+                yield f"data: {json.dumps(event)}\n\n"
 
     return StreamingResponse(lines(), media_type="text/event-stream")
 

@@ -84,13 +84,13 @@ class Decoder:
             return
         assert self._process is not None and self._process.stdin is not None
         number = self._defined[schema] = len(self._defined)
-        told = {
+        definition = {
             "type": schema.type,
             "schema": schema.text,
             "references": [{"name": name, "schema": text} for name, text in schema.references],
             "message": schema.message,
         }
-        content = json.dumps(told).encode()
+        content = json.dumps(definition).encode()
         self._process.stdin.write(REQUEST.pack(DEFINE, number, len(content)) + content)
         try:
             await self._receive(START_S_MAX)

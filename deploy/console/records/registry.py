@@ -60,7 +60,7 @@ class Registry:
             self._kept.move_to_end(number)
             return self._kept[number]
         now_s = time.monotonic()
-        self._failed = {each: told for each, told in self._failed.items() if told[0] > now_s - RETRY_AFTER_S}
+        self._failed = {each: failure for each, failure in self._failed.items() if failure[0] > now_s - RETRY_AFTER_S}
         if number in self._failed:
             raise RegistryError(self._failed[number][1])
         self._looked_up_s = [each for each in self._looked_up_s if each > now_s - LOOKUPS_S]
@@ -83,17 +83,17 @@ class Registry:
 
     def _look_up(self, number: int) -> Schema:
         path = f"/schemas/ids/{number}"
-        told = self._get(path)
-        kind = str(told.get("schemaType", "AVRO"))
+        response = self._get(path)
+        kind = str(response.get("schemaType", "AVRO"))
         form = "?format=serialized" if kind == "PROTOBUF" else ""  # descriptors instead of source text
         references: dict[str, str] = {}
-        self._add_references(told, form, references, set())
-        text = str((self._get(path + form) if form else told)["schema"])
+        self._add_references(response, form, references, set())
+        text = str((self._get(path + form) if form else response)["schema"])
         return Schema(f"schema {number}", kind, text, tuple(references.items()))
 
-    def _add_references(self, told: dict[str, Any], form: str, found: dict[str, str], seen: set[str]) -> None:
+    def _add_references(self, response: dict[str, Any], form: str, found: dict[str, str], seen: set[str]) -> None:
         """Each comes after those that it needs."""
-        for reference in told.get("references") or ():
+        for reference in response.get("references") or ():
             name = str(reference["name"])
             if name in seen:
                 continue

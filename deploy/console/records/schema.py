@@ -1,12 +1,8 @@
-"""A schema of records, and what came of decoding one."""
+"""A schema of records, and the result of decoding one."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
-
-SchemaType = Literal["AVRO", "PROTOBUF", "JSON"]
-"""As a schema registry calls them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,10 +10,10 @@ class Schema:
     """`text` is JSON for Avro, and descriptors in Base64 for Protobuf (`worker.py`)."""
 
     name: str  # for people, such as "schema 12"
-    type: str
+    type: str  # "AVRO", "PROTOBUF" or "JSON", as a schema registry calls them
     text: str = ""
     references: tuple[tuple[str, str], ...] = ()  # names and texts of other schemas, each after those that it needs
-    message: str = ""  # Protobuf: the full name of the message; empty: the record tells
+    message: str = ""  # Protobuf: the full name of the message; empty: the record names it
 
 
 @dataclass(frozen=True, slots=True)

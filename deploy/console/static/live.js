@@ -176,9 +176,9 @@ function replica(partition, name, broker, process = "running") {
 
 const clock = (ms) => new Date(ms).toLocaleTimeString([], { hour12: false });
 
-function addMoments(told) {
+function addMoments(received) {
   const list = find("events");
-  const added = told.filter((each) => each.number > (moments.at(-1)?.number ?? 0)); // a new connection tells all again
+  const added = received.filter((each) => each.number > (moments.at(-1)?.number ?? 0)); // a new connection sends all again
   for (const moment of added) {
     moments.push({ number: moment.number, time_ms: moment.time_ms, title: moment.events.map((each) => each.title).join("; ") });
     for (const event of moment.events) {

@@ -38,7 +38,7 @@ class PartitionView:
     high_watermark: int | None = None
     log_ends: Mapping[int, int] = field(default_factory=dict)
     stale_leaders: tuple[int, ...] = ()
-    """Brokers that still act as its leader, because they have not heard of the new one."""
+    """Brokers that still act as its leader, because they do not know of the new one yet."""
 
     @property
     def name(self) -> str:

@@ -25,7 +25,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_node_gets_a_certificate_and_is_told_its_settings(folder: Path) -> None:
+def test_a_node_certificate_comes_with_its_settings(folder: Path) -> None:
     said = certs(folder, "node", "3", "10.0.0.3", "node-3.example.org")
     assert "listener.name.nodes.ssl.keystore.location=/etc/klamm/node-3.pem" in said
     assert "NODES://10.0.0.3:9392" in said
@@ -43,7 +43,7 @@ def test_a_node_gets_a_certificate_and_is_told_its_settings(folder: Path) -> Non
     ]
 
 
-def test_a_node_with_one_role_is_named_by_this_one(folder: Path) -> None:
+def test_a_node_certificate_for_one_role_names_only_that_role(folder: Path) -> None:
     certs(folder, "node", "1", "::1", "--role", "controller")
     paths = (folder / "certs" / "node-1.pem", folder / "certs" / "ca.pem")
     assert network_with_certificates(*paths, NodeRole.CONTROLLER, 1)
@@ -87,7 +87,7 @@ def test_keys_are_for_their_owner_alone_and_never_overwritten(folder: Path) -> N
         (("client", "a/b"), "--out"),
     ],
 )
-def test_mistakes_are_told_in_words(folder: Path, arguments: tuple[str, ...], words: str) -> None:
+def test_mistakes_have_an_error_message(folder: Path, arguments: tuple[str, ...], words: str) -> None:
     (folder / "empty.pem").touch()
     said = certs(folder, *arguments, code=1 if "missing.pem" in arguments else 2)
     assert words in said

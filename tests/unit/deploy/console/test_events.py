@@ -81,7 +81,7 @@ def test_a_failure_is_one_event_however_many_partitions_it_hits() -> None:
     assert happened(old, new).title == "orders-0, orders-1 and 48 more partitions: broker 3 left the ISR"
 
 
-def test_all_new_leaders_are_told_before_the_isr() -> None:
+def test_new_leaders_are_reported_before_isr_changes() -> None:
     """Also if the broker led several partitions, and others take over."""
     old = view(partition(0), partition(1))
     new = view(partition(0, leader=2, isr=(2, 3)), partition(1, leader=3, isr=(2, 3)))

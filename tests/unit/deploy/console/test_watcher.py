@@ -16,7 +16,7 @@ def test_a_broker_that_has_just_been_elected_is_not_taken_for_an_old_leader() ->
     assert _with_offsets(partition, {}, {2: claims, 3: claims}).stale_leaders == (3,)
 
 
-def test_a_pause_is_told_while_the_look_at_the_cluster_still_waits_for_that_node() -> None:
+def test_a_pause_is_reported_while_the_poll_still_waits_for_that_node() -> None:
     class Paused(LocalNodes):
         def processes(self) -> Mapping[str, str]:
             return {"broker-1": "paused"}

@@ -37,8 +37,8 @@ def test_a_killed_leader_is_not_announced_as_its_own_successor(monkeypatch: pyte
     ledger: Any = SimpleNamespace(
         partitions_acked_since=lambda _: {0, 1}, begin_measuring=lambda: None, longest_waits=lambda: [0.1, 0.2]
     )
-    told: list[str] = []
-    script = FaultScript(cluster, "stdlib", ledger, announce=lambda text, *_: told.append(text))
+    announced: list[str] = []
+    script = FaultScript(cluster, "stdlib", ledger, announce=lambda text, *_: announced.append(text))
     monkeypatch.setattr(script, "_pause", lambda _: None)
     script._kill_leader()
-    assert told[:2] == ["kill -9 broker-1, leader of partition 0", "broker-3 leads partition 0 now"]
+    assert announced[:2] == ["kill -9 broker-1, leader of partition 0", "broker-3 leads partition 0 now"]

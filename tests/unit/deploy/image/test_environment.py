@@ -36,7 +36,7 @@ def combined(settings: NodeSettings) -> CombinedConfig:
     return CombinedConfig.parse(settings.text)
 
 
-def told(config: BrokerConfig) -> dict[int, str]:
+def advertised_by_port(config: BrokerConfig) -> dict[int, str]:
     """What clients are told, by the port at which they ask."""
     assert config.kafka is not None
     asked = {each.listen.port: str(each.advertised) for each in config.kafka.listeners}
@@ -48,7 +48,7 @@ def test_a_container_without_settings_is_a_cluster_for_its_machine_and_for_other
     config = combined(settings)
     assert not settings.remarks
     assert not config.remarks, "nobody can pose as a node, since the two roles talk through a socket"
-    assert told(config.broker) == {9092: "localhost:9092", 29092: "3f2a1b:29092", 9192: "localhost:9192"}
+    assert advertised_by_port(config.broker) == {9092: "localhost:9092", 29092: "3f2a1b:29092", 9192: "localhost:9192"}
     assert str(config.broker.log_dir) == "/var/lib/kafka/data"
     assert list(config.controller.voters) == [1]
     assert str(config.broker.monitoring.listen) == "0.0.0.0:9404", "for probes from outside"
@@ -65,7 +65,11 @@ def test_nodes_of_a_cluster_find_one_another_at_the_inner_address() -> None:
     listeners = {"KAFKA_LISTENERS": "PLAINTEXT_HOST://:9092,CONTROLLER://:9093,PLAINTEXT://:19092"}
     roles = {"KAFKA_NODE_ID": "1", "KAFKA_PROCESS_ROLES": "broker,controller"}
     config = combined(node_settings(HOST | OF_A_CLUSTER | OF_A_BROKER | listeners | roles))
-    assert told(config.broker) == {9092: "localhost:29092", 19092: "kafka-1:19092", 19192: "kafka-1:19192"}
+    assert advertised_by_port(config.broker) == {
+        9092: "localhost:29092",
+        19092: "kafka-1:19092",
+        19192: "kafka-1:19192",
+    }
     assert str(config.controller.listen) == "0.0.0.0:9093"
     assert config.controller.quorum_id == "4L6g3nShT-eMCtK--X86sw"
 
@@ -100,7 +104,7 @@ def test_the_variables_of_testcontainers_are_accepted() -> None:
         "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:32768,BROKER://172.17.0.2:9092",
     }
     settings = node_settings(HOST | of_python)
-    assert told(combined(settings).broker) == {
+    assert advertised_by_port(combined(settings).broker) == {
         9093: "localhost:32768",
         9092: "172.17.0.2:9092",
         9192: "172.17.0.2:9192",
@@ -118,13 +122,13 @@ def test_the_variables_of_testcontainers_are_accepted() -> None:
         "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:32768,BROKER://3f2a1b:9093,TC-0://kafka:19092",
     }
     config = combined(node_settings(HOST | of_java))
-    assert told(config.broker)[9092] == "localhost:32768"
+    assert advertised_by_port(config.broker)[9092] == "localhost:32768"
     assert str(config.controller.listen) == "127.0.0.1:9094"
 
 
 def test_listeners_without_an_address_for_clients_get_the_host_name() -> None:
     config = combined(node_settings(HOST | {"KAFKA_LISTENERS": "PLAINTEXT://:9092"}))
-    assert told(config.broker) == {9092: "3f2a1b:9092", 9192: "3f2a1b:9192"}
+    assert advertised_by_port(config.broker) == {9092: "3f2a1b:9092", 9192: "3f2a1b:9192"}
 
 
 @pytest.mark.parametrize("hostname", ["klamm-2", "klamm-2.klamm-nodes.default.svc"])

@@ -30,7 +30,7 @@ def services(file: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("file", ["one-node.yaml", "three-nodes.yaml"])
-def test_programs_on_the_machine_reach_the_ports_that_they_are_told(file: str) -> None:
+def test_ports_advertised_for_localhost_are_published(file: str) -> None:
     voters = set()
     nodes = services(file)
     for name, service in nodes.items():
@@ -42,9 +42,9 @@ def test_programs_on_the_machine_reach_the_ports_that_they_are_told(file: str) -
         inside = {str(each.advertised) for each in kafka.listeners if each.name == "INSIDE"}
         assert inside == {f"{name}:29092"}
         for each in kafka.listeners:
-            told = each.advertised
-            if told is not None and told.host == "localhost":
-                assert f"127.0.0.1:{told.port}:{each.listen.port}" in service["ports"]
+            advertised = each.advertised
+            if advertised is not None and advertised.host == "localhost":
+                assert f"127.0.0.1:{advertised.port}:{each.listen.port}" in service["ports"]
     assert len(voters) == 1
     assert len(next(iter(voters))) == len(nodes)
 

@@ -35,7 +35,7 @@ def test_a_single_controller_that_lost_its_data_beside_a_broker_with_data_is_not
     assert "docs/containers.md" in caplog.text
 
 
-def test_one_of_several_controllers_is_new_only_if_it_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_one_of_several_controllers_is_new_only_if_configured(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert not is_formatted(tmp_path, THREE, FirstStart())
     assert "KLAMM_NEW_QUORUM=true" in caplog.text
     assert is_formatted(tmp_path, THREE, FirstStart(new_quorum=True))

@@ -34,11 +34,11 @@ def _await(monkeypatch: pytest.MonkeyPatch, folder: Path, lines: list[bytes]) ->
     monkeypatch.setattr(node_process, "time", SimpleNamespace(monotonic=lambda: now))
     monkeypatch.setattr(node_process, "selectors", SimpleNamespace(DefaultSelector=Selector, EVENT_READ=1))
     spec: Any = SimpleNamespace(process="broker-1", log_path=folder / "log.txt")
-    told: list[str] = []
+    reported: list[str] = []
     with os.fdopen(out, "rb") as stdout, os.fdopen(into, "wb"):
         popen: Any = SimpleNamespace(stdout=stdout)
-        await_ready([NodeProcess(spec, popen, ProcessIdentity(1, ""))], timeout_s=60, on_progress=told.append)
-    return told
+        await_ready([NodeProcess(spec, popen, ProcessIdentity(1, ""))], timeout_s=60, on_progress=reported.append)
+    return reported
 
 
 def test_a_node_that_tells_how_far_it_is_has_its_time(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import struct
 import threading
 
 import pytest
-from klamm.deploy.machine.launch_order import STARTED, LaunchOrder, tell
+from klamm.deploy.machine.launch_order import STARTED, LaunchOrder, write_status
 
 ORDER = LaunchOrder(
     ["python", "-P", "-m", "klamm.broker"], "/tmp/folder", {"A": "1", "NOT_UTF_8": os.fsdecode(b"\xff")}
@@ -19,24 +19,24 @@ def test_an_order_arrives_with_its_descriptors() -> None:
     ours, theirs = socket.socketpair()
     read, written = os.pipe()
     with ours, theirs:
-        ORDER.send(ours, stdout=written, stderr=written, news=written)
+        ORDER.send(ours, stdout=written, stderr=written, status_fd=written)
         received = LaunchOrder.receive(theirs)
         assert received is not None
         order, descriptors = received
         assert order == ORDER
         for number, descriptor in enumerate(descriptors):
-            assert tell(descriptor, STARTED, number)
+            assert write_status(descriptor, STARTED, number)
             os.close(descriptor)
     os.close(written)
-    with os.fdopen(read, "rb") as news:
-        assert news.read() == b"started 0\nstarted 1\nstarted 2\n"
+    with os.fdopen(read, "rb") as status_pipe:
+        assert status_pipe.read() == b"started 0\nstarted 1\nstarted 2\n"
 
 
 def test_an_order_may_be_longer_than_the_buffer_of_the_socket() -> None:
     long = LaunchOrder(ORDER.command, ORDER.folder, {"LONG": "x" * 2_000_000})
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        sending = threading.Thread(target=long.send, args=[ours], kwargs={"stdout": 0, "stderr": 0, "news": 0})
+        sending = threading.Thread(target=long.send, args=[ours], kwargs={"stdout": 0, "stderr": 0, "status_fd": 0})
         sending.start()
         received = LaunchOrder.receive(theirs)
         sending.join()
@@ -57,7 +57,7 @@ def test_an_order_may_be_longer_than_the_buffer_of_the_socket() -> None:
     ],
     ids=["nothing", "half a length", "half an order", "no descriptors", "longer than any order"],
 )
-def test_anything_else_is_the_end(sent: bytes, descriptors: int) -> None:
+def test_a_malformed_order_ends_the_stream(sent: bytes, descriptors: int) -> None:
     ours, theirs = socket.socketpair()
     before = len(os.listdir("/proc/self/fd"))
     with theirs:
@@ -68,8 +68,8 @@ def test_anything_else_is_the_end(sent: bytes, descriptors: int) -> None:
         assert len(os.listdir("/proc/self/fd")) <= before
 
 
-def test_news_that_nobody_can_read_are_reported_as_such() -> None:
+def test_write_status_returns_false_if_the_pipe_is_closed() -> None:
     read, written = os.pipe()
     os.close(read)
-    assert not tell(written, STARTED, 1)
+    assert not write_status(written, STARTED, 1)
     os.close(written)

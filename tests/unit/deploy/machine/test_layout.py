@@ -140,7 +140,7 @@ def test_in_combined_mode_those_of_one_number_share_a_process() -> None:
 
 
 @pytest.mark.parametrize("length", range(60, 110, 3))
-def test_every_process_has_room_for_a_socket_directory_of_its_own(length: int) -> None:
+def test_the_socket_directory_of_every_process_fits_the_path_limit(length: int) -> None:
     folder = Path("/" + "x" * length)
     shared = local_network(folder).socket_dir
     assert shared is not None

@@ -154,20 +154,20 @@ def test_nodes_that_answer_no_call_are_described_as_unknown() -> None:
         assert cluster.leader_of("t") is None
 
 
-def _told_new_quorum(cluster: LocalCluster) -> set[str]:
+def _started_with_new_quorum(cluster: LocalCluster) -> set[str]:
     processes = {node.node: psutil.Process(node.pid) for node in cluster.nodes() if node.pid is not None}
     return {name for name, process in processes.items() if "--new-quorum" in process.cmdline()}
 
 
-def test_controllers_are_told_once_that_their_quorum_is_new(tmp_path: Path) -> None:
+def test_controllers_start_with_a_new_quorum_only_once(tmp_path: Path) -> None:
     with _started(fake_cluster(controllers=3, data_folder=tmp_path)) as cluster:
-        assert _told_new_quorum(cluster) == {"controller-1", "controller-2", "controller-3"}
+        assert _started_with_new_quorum(cluster) == {"controller-1", "controller-2", "controller-3"}
         quorum_id = cluster.layout.quorum_id
         cluster.kill("controller-1")
         cluster.start_node("controller-1")
-        assert _told_new_quorum(cluster) == {"controller-2", "controller-3"}
+        assert _started_with_new_quorum(cluster) == {"controller-2", "controller-3"}
     with _started(fake_cluster(controllers=3, data_folder=tmp_path)) as cluster:
-        assert _told_new_quorum(cluster) == set()
+        assert _started_with_new_quorum(cluster) == set()
         assert cluster.layout.quorum_id == quorum_id
 
 
@@ -175,4 +175,4 @@ def test_a_quorum_that_never_came_up_is_still_new(tmp_path: Path) -> None:
     with pytest.raises(NodeStartError):
         fake_cluster(controllers=1, data_folder=tmp_path, controller_config={"fake.exit": "1"}).start(wait=False)
     with _started(fake_cluster(controllers=1, data_folder=tmp_path)) as cluster:
-        assert _told_new_quorum(cluster) == {"controller-1"}
+        assert _started_with_new_quorum(cluster) == {"controller-1"}

@@ -69,7 +69,7 @@ def _start(cluster: StandingCluster) -> None:
     cluster._start_nodes(cluster.layout.nodes, timeout_s=10)
 
 
-def test_it_is_found_again_with_its_processes(clusters: Clusters) -> None:
+def test_a_loaded_cluster_finds_its_processes(clusters: Clusters) -> None:
     first = clusters.create()
     _start(first)
     again = clusters.load()
@@ -80,25 +80,25 @@ def test_it_is_found_again_with_its_processes(clusters: Clusters) -> None:
     ]
 
 
-def test_stop_tells_what_it_stops_and_start_keeps_the_ports(clusters: Clusters) -> None:
+def test_stop_reports_progress_and_start_keeps_the_ports(clusters: Clusters) -> None:
     cluster = clusters.create()
     _start(cluster)
-    told: list[str] = []
+    reported: list[str] = []
     again = clusters.load()
-    assert again.stop(timeout_s=10, on_progress=told.append) == []
-    assert told == ["stopping broker-1", "stopping controller-1"]
+    assert again.stop(timeout_s=10, on_progress=reported.append) == []
+    assert reported == ["stopping broker-1", "stopping controller-1"]
     _start(again)
     assert clusters.load().layout.bootstrap_servers == cluster.layout.bootstrap_servers
 
 
-def test_combined_nodes_are_one_process_for_whoever_finds_them(clusters: Clusters) -> None:
+def test_a_loaded_cluster_sees_combined_nodes_as_one_process(clusters: Clusters) -> None:
     _start(clusters.create(combined=True))
     again = clusters.load()
     assert again.layout.is_combined
     assert len({again.processes.pid(spec) for spec in again.layout.nodes}) == 1
-    told: list[str] = []
-    assert again.stop(timeout_s=10, on_progress=told.append) == []
-    assert told == ["stopping node-1"]
+    reported: list[str] = []
+    assert again.stop(timeout_s=10, on_progress=reported.append) == []
+    assert reported == ["stopping node-1"]
     assert set(again.states().values()) == {ProcessState.DOWN}
 
 
@@ -194,7 +194,7 @@ def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[]", '{"version": 99}', '{"version": 1, "processes": 3}'])
-def test_unreadable_state_is_an_error_that_says_the_way_out(clusters: Clusters, content: str) -> None:
+def test_the_error_for_unreadable_state_names_the_remedy(clusters: Clusters, content: str) -> None:
     clusters.create()
     state_path(clusters.folder).write_text(content, encoding="utf-8")
     with pytest.raises(ClusterStateError, match=r"(cannot read|version 99).*klamm clean"):
@@ -203,14 +203,14 @@ def test_unreadable_state_is_an_error_that_says_the_way_out(clusters: Clusters, 
     assert not clusters.folder.exists()
 
 
-def test_what_runs_is_not_removed(clusters: Clusters) -> None:
+def test_a_running_cluster_is_not_removed(clusters: Clusters) -> None:
     _start(clusters.create())
     with pytest.raises(ClusterStateError, match="still running: controller-1, broker-1;"):
         remove(clusters.folder)
 
 
 @pytest.mark.parametrize("content", ["", '{"version": 99}', '{"version": 99, "processes": {"broker-1": {"pid": 1}}}'])
-def test_what_runs_is_not_removed_though_its_state_cannot_be_read(clusters: Clusters, content: str) -> None:
+def test_a_running_cluster_with_unreadable_state_is_not_removed(clusters: Clusters, content: str) -> None:
     cluster = clusters.create()
     _start(cluster)
     state_path(clusters.folder).write_text(content, encoding="utf-8")
@@ -232,7 +232,7 @@ def test_processes_of_another_versions_state_count(clusters: Clusters) -> None:
 
 
 @pytest.mark.parametrize("is_readable", [True, False])
-def test_what_is_not_the_clusters_stays(clusters: Clusters, is_readable: bool) -> None:
+def test_removal_keeps_other_files(clusters: Clusters, is_readable: bool) -> None:
     (clusters.folder / "broker-7").mkdir(parents=True)
     (clusters.folder / "broker-7" / "thesis.txt").write_text("mine", encoding="utf-8")
     (clusters.folder / "node-1.txt").write_text("mine", encoding="utf-8")
@@ -245,7 +245,7 @@ def test_what_is_not_the_clusters_stays(clusters: Clusters, is_readable: bool) -
     assert sorted(path.name for path in clusters.folder.rglob("*")) == ["broker-7", "node-1.txt", "thesis.txt"]
 
 
-def test_where_there_is_none(clusters: Clusters) -> None:
+def test_a_folder_without_a_cluster(clusters: Clusters) -> None:
     for action in (StandingCluster.load, remove, lambda folder: lock(folder).__enter__()):
         with pytest.raises(ClusterStateError, match="klamm up"):
             action(clusters.folder)

@@ -49,7 +49,7 @@ def test_a_broker_that_only_its_own_machine_would_reach_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         (FILE + "log.dirz=/tmp\n", "unknown key 'log.dirz'; did you mean 'log.dirs'"),
         (
@@ -66,10 +66,10 @@ def test_a_broker_that_only_its_own_machine_would_reach_is_refused() -> None:
         (FILE.replace("GRPC://", "KAFKA://"), "is listed twice"),
     ],
 )
-def test_a_wrong_file_is_told_what_is_wrong(text: str, complaint: str) -> None:
+def test_the_error_of_an_invalid_file_names_the_mistake(text: str, message: str) -> None:
     with pytest.raises(KafkaConfigurationError) as refused:
         CombinedConfig.parse(text)
-    assert complaint in str(refused.value)
+    assert message in str(refused.value)
 
 
 def test_a_file_that_is_not_there(tmp_path: Path) -> None:

@@ -58,13 +58,13 @@ def _order(folder: Path, program: str = "harness.described_process") -> LaunchOr
 
 
 def _start(launcher: socket.socket, order: LaunchOrder) -> tuple[BinaryIO, BinaryIO]:
-    """Returns what the node prints, and its news."""
+    """Returns what the node prints, and its status pipe."""
     output, stdout = os.pipe()
-    told, news = os.pipe()
-    order.send(launcher, stdout=stdout, stderr=stdout, news=news)
+    readable, status_fd = os.pipe()
+    order.send(launcher, stdout=stdout, stderr=stdout, status_fd=status_fd)
     os.close(stdout)
-    os.close(news)
-    return os.fdopen(output, "rb"), os.fdopen(told, "rb")
+    os.close(status_fd)
+    return os.fdopen(output, "rb"), os.fdopen(readable, "rb")
 
 
 def test_a_fork_is_like_the_process_that_its_command_line_starts(tmp_path: Path) -> None:
@@ -72,10 +72,10 @@ def test_a_fork_is_like_the_process_that_its_command_line_starts(tmp_path: Path)
     with _launcher(LAUNCHER) as launcher:
         forks = []
         for _ in range(2):
-            stdout, news = _start(launcher, order)
-            with stdout, news:
+            stdout, status_pipe = _start(launcher, order)
+            with stdout, status_pipe:
                 forks.append(json.loads(stdout.read()))
-                assert [line.split()[0] for line in news] == [b"started", b"ended"]
+                assert [line.split()[0] for line in status_pipe] == [b"started", b"ended"]
     plain = subprocess.Popen(
         order.command,
         cwd=order.folder,
@@ -92,21 +92,21 @@ def test_a_fork_is_like_the_process_that_its_command_line_starts(tmp_path: Path)
     assert not first.items() & second.items(), "both drew the same"
 
 
-def test_exit_codes_are_told(tmp_path: Path) -> None:
+def test_exit_codes_are_reported(tmp_path: Path) -> None:
     with _launcher(LAUNCHER) as launcher:
-        stdout, news = _start(launcher, _order(tmp_path))
-        with stdout, news:
-            assert news.read().splitlines()[-1] == b"ended %d" % EXIT_CODE
-        stdout, news = _start(launcher, _order(tmp_path, "harness.fake_process"))
-        with stdout, news:
-            assert news.readline().startswith(b"refused ModuleNotFoundError")
+        stdout, status_pipe = _start(launcher, _order(tmp_path))
+        with stdout, status_pipe:
+            assert status_pipe.read().splitlines()[-1] == b"ended %d" % EXIT_CODE
+        stdout, status_pipe = _start(launcher, _order(tmp_path, "harness.fake_process"))
+        with stdout, status_pipe:
+            assert status_pipe.readline().startswith(b"refused ModuleNotFoundError")
 
 
 def test_a_launcher_with_a_thread_refuses_to_fork(tmp_path: Path) -> None:
     with _launcher(["-c", WITH_A_THREAD]) as launcher:
-        stdout, news = _start(launcher, _order(tmp_path))
-        with stdout, news:
-            assert b"refused" in (told := news.read()) and b"2 threads" in told
+        stdout, status_pipe = _start(launcher, _order(tmp_path))
+        with stdout, status_pipe:
+            assert b"refused" in (status := status_pipe.read()) and b"2 threads" in status
             assert not stdout.read()
 
 
