@@ -595,7 +595,7 @@ class BrokerServer:
         """
         self._workers.request_stop()
         await self._stop_this_process()
-        with _told_if_slow("workers"):
+        with _logged_if_slow("workers"):
             await self._workers.wait_until_ended()
 
     async def _stop_this_process(self) -> None:
@@ -618,28 +618,28 @@ class BrokerServer:
         if self._serving:
             self._health.set_serving(False)
         # This comes first, because new metadata would make this broker write to logs that are being closed.
-        with _told_if_slow("metadata"):
+        with _logged_if_slow("metadata"):
             await self._metadata.stop()
             await self._metrics.close()
-        with _told_if_slow("transactions"):
+        with _logged_if_slow("transactions"):
             await self._transactions.shutdown()
-        with _told_if_slow("groups"):
+        with _logged_if_slow("groups"):
             await self._groups.shutdown()
-        with _told_if_slow("replicas"):
+        with _logged_if_slow("replicas"):
             await self._replica_manager.shutdown()
         if self._kafka is not None:
-            with _told_if_slow("kafka_listener"):
+            with _logged_if_slow("kafka_listener"):
                 await self._kafka.stop(STOP_GRACE_SECONDS)
-        with _told_if_slow("grpc_server"):
+        with _logged_if_slow("grpc_server"):
             await self._service.shutdown()
             await self._grpc.stop(STOP_GRACE_SECONDS)
             if self._for_nodes is not None:
                 await self._for_nodes.stop(STOP_GRACE_SECONDS)
             await self._transactions.close()
-        with _told_if_slow("heartbeats"):
+        with _logged_if_slow("heartbeats"):
             self._stall_watch.stop()
             await self._lifecycle.stop()
-        with _told_if_slow("logs"):
+        with _logged_if_slow("logs"):
             await self._close_logs(clean)
         await self._controller.close()
 
@@ -658,15 +658,15 @@ class BrokerServer:
 
 
 @contextmanager
-def _told_if_slow(step: str) -> Iterator[None]:
+def _logged_if_slow(step: str) -> Iterator[None]:
     """Logs the step that the shutdown is waiting for, if it is slow."""
-    told = asyncio.get_running_loop().call_later(
+    warning = asyncio.get_running_loop().call_later(
         SLOW_STEP_SECONDS, logger.warning, "broker_stop_waits step=%s waited_s=%g", step, SLOW_STEP_SECONDS
     )
     try:
         yield
     finally:
-        told.cancel()
+        warning.cancel()
 
 
 def _port_refused(listen: Address) -> KafkaError:

@@ -15,7 +15,7 @@ comes of it.
                             active broker has seen that (rule 26)
 
 A controller that becomes active knows nothing about earlier sessions, so every unfenced broker gets a full timeout
-before it is fenced. A new process may take over a broker's id sooner (`UNHEARD_ALIVE_MS`).
+before it is fenced. A new process may take over a broker's id sooner (`NO_CONTACT_GRACE_MS`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from ..proto.identifiers import BrokerEpoch, BrokerId, MetadataOffset
 
 SESSION_TIMEOUT_MS: Final = 2_000
 CRASH_GRACE_MS: Final = 250
-UNHEARD_ALIVE_MS: Final = 5_000
+NO_CONTACT_GRACE_MS: Final = 5_000
 """How long a broker that this controller has never heard from blocks its id for a new process.
 
 If a combined node is killed, its controller restarts together with the broker, and believes that the broker's former
@@ -190,7 +190,7 @@ class BrokerSessions:
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
         """The broker is alive, but too busy for heartbeats. This keeps it in, but never brings it back.
 
-        Returns True once for each stall that reaches half a session. Shorter ones are no news: a broker that is still
+        Returns True once for each stall that reaches half a session. Shorter ones are harmless: a broker that is still
         looking for the active controller reports, too.
         """
         session = self._sessions.get(broker_id)
@@ -228,7 +228,7 @@ class BrokerSessions:
         session = self._sessions.get(broker_id)
         if session is None or self._image is None:
             return False
-        if session.metadata_end_offset is None and now_ms - session.last_contact_ms >= UNHEARD_ALIVE_MS:
+        if session.metadata_end_offset is None and now_ms - session.last_contact_ms >= NO_CONTACT_GRACE_MS:
             return False
         return self._why_dead(self._image.brokers[broker_id], session, now_ms) is None
 

@@ -260,9 +260,9 @@ class HighWatermarksResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     HIGH_WATERMARKS_FIELD_NUMBER: _builtins.int
-    HEARS_CONTROLLER_FIELD_NUMBER: _builtins.int
-    hears_controller: _builtins.bool
-    """an active controller answers its heartbeats; brokers that hear none ask for this"""
+    HAS_CONTROLLER_CONTACT_FIELD_NUMBER: _builtins.int
+    has_controller_contact: _builtins.bool
+    """an active controller answers its heartbeats; brokers without one ask for this"""
     @_builtins.property
     def high_watermarks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """one for each partition; -1: this broker does not lead it"""
@@ -271,11 +271,11 @@ class HighWatermarksResponse(_message.Message):
         self,
         *,
         high_watermarks: _abc.Iterable[_builtins.int] | None = ...,
-        hears_controller: _builtins.bool = ...,
+        has_controller_contact: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hears_controller", b"hears_controller", "high_watermarks", b"high_watermarks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_controller_contact", b"has_controller_contact", "high_watermarks", b"high_watermarks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -84,7 +84,7 @@ class DiskGauge:
         if self.is_exhausted or free < (_more(reserve) if self.is_full else reserve):
             self.state = DISK_FULL
         else:
-            self.state = DISK_UNKNOWN if space is None else _state_with_room(space, self.state)
+            self.state = DISK_UNKNOWN if space is None else _state_if_not_full(space, self.state)
         self.client_floor = _NOTHING if self.is_full else reserve
         self.copy_floor = _NOTHING if self.refuses_copies else reserve // 2
 
@@ -141,7 +141,7 @@ def _more(limit: int) -> int:
     return limit * 5 // 4
 
 
-def _state_with_room(space: DiskSpace, before: DiskState.ValueType) -> DiskState.ValueType:
+def _state_if_not_full(space: DiskSpace, before: DiskState.ValueType) -> DiskState.ValueType:
     percent = 11 if before == DISK_NEARLY_FULL else 10
     return DISK_NEARLY_FULL if space.free_bytes * 100 < space.total_bytes * percent else DISK_OK
 

@@ -210,7 +210,7 @@ class Flusher:
         for index in self._aborted.unsynced:
             index.sync()
         for segment in self._segments:
-            segment.write_indexes_if_room(final=segment is self._segments.active)
+            segment.maybe_write_indexes(final=segment is self._segments.active)
             segment.sync_indexes()
         if not self._is_needed(target) and not self.epochs_unsynced:
             return

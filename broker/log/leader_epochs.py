@@ -93,6 +93,6 @@ class LeaderEpochs:
     def _write(self, *, sync: bool) -> None:
         entries = self._cache.entries
         storage = self._storage
-        storage.pool.with_room(lambda: write_epochs(storage.file_system, self._path, entries, sync=sync))
+        storage.pool.with_descriptor_retry(lambda: write_epochs(storage.file_system, self._path, entries, sync=sync))
         self._flusher.epochs_written(synced=sync)
         self._is_owed = False

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from ...cluster.process.file_system import FileSystem, lacks_room
+from ...cluster.process.file_system import FileSystem, is_out_of_space
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import TopicPartition
 from .errors import DescriptorsExhaustedError, DiskFullError, lacks_descriptors
@@ -48,9 +48,9 @@ class LogStorage:
     def error(self, what: str, error: Exception) -> KafkaStorageError:
         """`error` as callers of the log expect it; if descriptors ran out, frees some for the next attempt."""
         if lacks_descriptors(error):
-            self.pool.make_room()
+            self.pool.free_descriptors()
             return DescriptorsExhaustedError(self.topic_partition, error)
-        if isinstance(error, OSError) and lacks_room(error) and self.failure is None:
+        if isinstance(error, OSError) and is_out_of_space(error) and self.failure is None:
             return DiskFullError(f"{self.topic_partition}: {what}: the disk is full ({error})", was_tried=True)
         return KafkaStorageError(f"{self.topic_partition}: {what}: {error}")
 
@@ -60,7 +60,7 @@ class LogStorage:
         :raises DescriptorsExhaustedError: too few descriptors are left.
         """
         try:
-            self.pool.check_room(self.file_system, path)
+            self.pool.check_descriptors(self.file_system, path)
         except OSError as error:
             if lacks_descriptors(error):
                 raise self.error("", error) from error

@@ -18,7 +18,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from ...cluster.process.file_system import lacks_room
+from ...cluster.process.file_system import is_out_of_space
 from ...proto.errors import (
     CorruptRecordError,
     KafkaStorageError,
@@ -362,7 +362,7 @@ class PartitionLog:
         if len(self._segments) == 1 and self._flusher.recovery_point <= self._segments.base_offset and not to_delete:
             # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
             storage = self.storage
-            storage.pool.with_room(lambda: storage.file_system.sync_folder(storage.directory))
+            storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
         self._want_flush()
         return segment
@@ -577,7 +577,7 @@ class PartitionLog:
         try:
             self._lower_checkpoints()  # first, as in `_truncate_to`
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             logger.info("checkpoints_left_for_later partition=%s error=%s", self.topic_partition, error)
         self._segments.replace_all(self._roller.new_segment(offset, self.config, 0), self._old_segments.deleted_files)

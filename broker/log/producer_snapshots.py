@@ -14,7 +14,7 @@ from bisect import bisect_right, insort
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from ...cluster.process.file_system import FileSystem, lacks_room, read_file, remove_if_present, write_all
+from ...cluster.process.file_system import FileSystem, is_out_of_space, read_file, remove_if_present, write_all
 from ...proto.identifiers import Offset
 from ...proto.records.batch import RecordBatchHeader
 from ...proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
@@ -90,7 +90,7 @@ class ProducerSnapshots:
         try:
             self.write(states, sync=True)
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(end_offset), error)
 

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from ...cluster.process.file_system import FileSystem, lacks_room, remove_if_present, sync_file
+from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file
 from ...proto.errors import CorruptRecordError, KafkaError
 from ...proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition
 from ...proto.records.batch import HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
@@ -253,7 +253,7 @@ class _Loader:
         except CorruptFileError as error:
             logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._name, segment.path, error)
             segment.rebuild_indexes(self._gaps)
-            segment.write_indexes_if_room(final=True)
+            segment.maybe_write_indexes(final=True)
 
     # -- after any other stop
 
@@ -357,7 +357,7 @@ class _Loader:
             flaw = flaw or "it ends early"
             self._is_cut = self._is_cut or not _is_torn(segment, position, size)
             self._cut_back(segment)
-        segment.write_indexes_if_room(final=True)
+        segment.maybe_write_indexes(final=True)
         return expected, flaw
 
     def _flaw(self, header: RecordBatchHeader, expected: int) -> str:
@@ -423,7 +423,7 @@ class _Loader:
             try:
                 write_epochs(self._file_system, path, entries)
             except OSError as error:
-                if not lacks_room(error):
+                if not is_out_of_space(error):
                     raise
                 logger.warning("epoch_checkpoint_left_for_later path=%s error=%s", path, error)
                 self._epochs_owed = True

@@ -105,9 +105,9 @@ class ConfigDescriber:
             replication_factor = topic.partitions[0].replication_factor if topic.partitions else 1
             configs = self.of_topic(image, image.topic_overrides(name), replication_factor)
         elif resource_type == CONFIG_RESOURCE_BROKER:
-            complaint = self._broker_complaint(name)
-            if complaint:
-                return DescribedResource(ErrorCode.INVALID_REQUEST, complaint)
+            problem = self._broker_name_error(name)
+            if problem:
+                return DescribedResource(ErrorCode.INVALID_REQUEST, problem)
             configs = self._broker_configs(image, name)
         elif resource_type == _RESOURCE_GROUP and name:
             configs = map(self._group_config, _GROUP_KEYS)
@@ -134,7 +134,7 @@ class ConfigDescriber:
                 names = ", ".join(sorted(static))
                 outcome.error_message = f"Cannot update these configs dynamically: {names}; a broker's file sets them"
 
-    def _broker_complaint(self, name: str) -> str | None:
+    def _broker_name_error(self, name: str) -> str | None:
         if not name:
             return None
         if not (name.isascii() and name.isdecimal()):
@@ -240,12 +240,14 @@ class ConfigDescriber:
         values: ConfigValues = self.definition.resolve(self.properties)
         return {
             key.name: (
-                (None, "password") if key.is_sensitive else (self._told(key.name, values[key]), _type_of(values[key]))
+                (None, "password")
+                if key.is_sensitive
+                else (self._normalized(key.name, values[key]), _type_of(values[key]))
             )
             for key in self.definition.keys.values()
         }
 
-    def _told(self, name: str, value: Any) -> str | None:
+    def _normalized(self, name: str, value: Any) -> str | None:
         """A value as it is understood. Lists of addresses stay as they are written in the file."""
         return _text(value) if isinstance(value, bool | int | float) else self.properties.get(name, _text(value))
 

@@ -72,10 +72,12 @@ class CutOffWatch:
             if broker_id != self._broker_id and broker.active and broker.endpoint_for_brokers is not None
         ]
         asked = random.sample(others, min(len(others), ASKED_MAX))
-        responses = [each for each in await asyncio.gather(*map(self._hears_controller, asked)) if each is not None]
+        responses = [
+            each for each in await asyncio.gather(*map(self._has_controller_contact, asked)) if each is not None
+        ]
         return any(responses) or 2 * len(responses) < len(asked)
 
-    async def _hears_controller(self, other: Endpoint) -> bool | None:
+    async def _has_controller_contact(self, other: Endpoint) -> bool | None:
         """None if it does not answer. Brokers of older versions do not say, which counts as False."""
         async with replica_channel(str(other), self._network) as channel:
             stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
@@ -83,4 +85,4 @@ class CutOffWatch:
                 response = await stub.HighWatermarks(HighWatermarksRequest(), timeout=RESPONSE_S_MAX)
             except grpc.aio.AioRpcError as error:
                 return None if error.code() in _NO_RESPONSE else False
-        return bool(response.hears_controller)
+        return bool(response.has_controller_contact)

@@ -39,7 +39,7 @@ logger = logging.getLogger(__name__)
 _HEARTBEATS_PER_SESSION: Final = 4
 """At least this many heartbeats are sent within the time after which a silent broker is fenced."""
 REGISTRATION_TIMEOUT_MS: Final = 60_000
-DUPLICATE_TIMEOUT_MS: Final = 10_000  # longer than UNHEARD_ALIVE_MS (controller/sessions.py)
+DUPLICATE_TIMEOUT_MS: Final = 10_000  # longer than NO_CONTACT_GRACE_MS (controller/sessions.py)
 DUPLICATE_PAUSE_MS: Final = 50
 CONTROLLERS_GONE_MS: Final = 10_000
 """A stopping broker gives up handing over its leaderships after this long without an answer from any controller. That
@@ -114,7 +114,7 @@ class BrokerLifecycle:
         self._state_changed = asyncio.Event()
         self._wake = asyncio.Event()  # set to send the next heartbeat at once
         self._answered_ms: int | None = None  # when a controller last said that this broker is not fenced
-        self._heard_s = 0.0  # when a controller last said anything, by the event loop's time
+        self._last_contact_s = 0.0  # when a controller last said anything, by the event loop's time
         self._task: asyncio.Task[None] | None = None
         self._amending: asyncio.Task[None] | None = None
 
@@ -143,7 +143,7 @@ class BrokerLifecycle:
     @property
     def silent_s(self) -> float:
         """For how many seconds no active controller has answered. 0 while heartbeats are answered in time."""
-        silent_s = asyncio.get_running_loop().time() - self._heard_s
+        silent_s = asyncio.get_running_loop().time() - self._last_contact_s
         return silent_s if silent_s * 1000 > self._response_timeout_ms else 0.0
 
     async def start(
@@ -237,9 +237,9 @@ class BrokerLifecycle:
         self._wake.set()
         self._enter(BrokerState.PENDING_CONTROLLED_SHUTDOWN)
         now_s = asyncio.get_running_loop().time
-        began_s = self._heard_s = now_s()
+        began_s = self._last_contact_s = now_s()
         while (left_ms := 1000 * (began_s - now_s()) + timeout_ms) > 0:
-            silent_ms = 1000 * (now_s() - self._heard_s)
+            silent_ms = 1000 * (now_s() - self._last_contact_s)
             if silent_ms >= self._controllers_gone_ms:
                 logger.warning("controlled_shutdown_without_controllers broker=%d silent_ms=%d", self._id(), silent_ms)
                 break
@@ -288,7 +288,7 @@ class BrokerLifecycle:
                 response = await self._next_response(active, call)
                 if response is None:
                     return ErrorCode.NONE
-                self._heard_s = asyncio.get_running_loop().time()
+                self._last_contact_s = asyncio.get_running_loop().time()
                 self._keep_within(response.session_timeout_ms)
                 code = ErrorCode.of(response.error_code)
                 if code is not ErrorCode.NONE:
@@ -392,7 +392,7 @@ class BrokerLifecycle:
 
     def _registered(self, response: CommandResponse) -> str:
         result = response.register_broker
-        self._heard_s = asyncio.get_running_loop().time()
+        self._last_contact_s = asyncio.get_running_loop().time()
         self._broker_epoch = BrokerEpoch(result.broker_epoch)
         logger.info(
             "broker_registered broker=%d epoch=%d cluster=%s", self._id(), result.broker_epoch, result.cluster_id

@@ -61,8 +61,10 @@ class RemoteOffsets:
                 leader = topic.partitions[name.partition].leader
                 if leader is not None:
                     by_leader[leader].append(name)
-        told = await asyncio.gather(*(self._ask_leader(leader, names) for leader, names in by_leader.items()))
-        self._known = {name: offset for offsets in told for name, offset in offsets.items()}
+        high_watermarks = await asyncio.gather(
+            *(self._ask_leader(leader, names) for leader, names in by_leader.items())
+        )
+        self._known = {name: offset for offsets in high_watermarks for name, offset in offsets.items()}
 
     async def _ask_leader(self, leader: BrokerId, names: list[TopicPartition]) -> dict[TopicPartition, Offset]:
         """Empty if it does not answer, or is of a version that cannot."""
@@ -80,5 +82,5 @@ class RemoteOffsets:
             except grpc.aio.AioRpcError as error:
                 logger.debug("high_watermarks_unknown leader=%d error=%s", leader, error.code().name)
                 return {}
-        told = zip(names, response.high_watermarks, strict=False)
-        return {name: Offset(offset) for name, offset in told if offset >= 0}
+        high_watermarks = zip(names, response.high_watermarks, strict=False)
+        return {name: Offset(offset) for name, offset in high_watermarks if offset >= 0}

@@ -59,11 +59,11 @@ class Reader:
         if admit is not None:
             await admit()
         outcomes = self.read(fetch)
-        news = self.wait_for_records(fetch, outcomes)
-        if news is None:
+        records_arrived = self.wait_for_records(fetch, outcomes)
+        if records_arrived is None:
             return outcomes
         del outcomes  # free their memory while this waits: they are read again later
-        await news
+        await records_arrived
         if admit is not None:
             await admit()
         return self.read(fetch)

@@ -207,7 +207,7 @@ class LeaderReplica:
         self._disk.free_bytes -= size_bytes
         self._note_uncommitted(self._log.log_end_offset, size_bytes)
         self.carry_out(self.state.appended(self._log.log_end_offset, now_ms))
-        self._tell_armed()
+        self._notify_armed()
         if not self.is_watched:
             self._host.unsettled(self)
 
@@ -250,7 +250,7 @@ class LeaderReplica:
             self._appended(MARKER_BYTES, now_ms)
         return self._log.log_end_offset
 
-    def _tell_armed(self) -> None:
+    def _notify_armed(self) -> None:
         if self.armed:
             streams = tuple(self.armed)
             self.armed.clear()
@@ -326,20 +326,20 @@ class LeaderReplica:
     def _ask(self, done: Done) -> None:
         self._confirmations.begin(done)
         self.state.asked(self._host.clock.monotonic_ms())
-        self._tell_armed()
+        self._notify_armed()
         self._host.unsettled(self)
 
     def ticked(self, now_ms: int) -> None:
         """Tells the core the time. Followers that owe an answer are asked again, as the question may have been lost."""
         self.carry_out(self.state.ticked(now_ms))
         if any(follower.asked for follower in self.state.followers.values()):
-            self._tell_armed()
+            self._notify_armed()
 
     def confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:
         """A follower has confirmed this round in this leader epoch. 0 means that it has confirmed none yet."""
         if not self._confirmations.begun:
             return
-        self._confirmations.heard(broker_id, confirmed_round)
+        self._confirmations.follower_confirmed(broker_id, confirmed_round)
         if not self._confirmations.wanted_from(broker_id):
             self.state.confirmed(broker_id)
         if self._confirmations.waiting:
@@ -431,7 +431,7 @@ class LeaderReplica:
             self._stable_fetches.queue.finish_all()
         self._confirmations.end()
         self.state.nobody_asked()
-        self._tell_armed()
+        self._notify_armed()
         for listener in tuple(self.low_watermark_listeners):
             listener()
 

@@ -411,7 +411,7 @@ class Appender:
 
     # --- batches that cannot be appended at once -------------------------------------------------------------
 
-    def room_for(
+    def wait_for_capacity(
         self, requests: Iterable[PartitionProduce], *, is_transactional: bool = False
     ) -> Awaitable[None] | None:
         """What requests must await before `append`, or None. For servers that do not limit their requests' memory.
@@ -422,12 +422,12 @@ class Appender:
         if not slow.full:
             return None
         if is_transactional:
-            return slow.room()
+            return slow.wait_for_capacity()
         requests = tuple(requests)
         if any((request.topic, request.partition) in slow for request in requests):
-            return slow.room()
+            return slow.wait_for_capacity()
         is_large = sum(len(request.records) for request in requests) > IN_LINE_BYTES_MAX
-        return slow.room() if is_large else None
+        return slow.wait_for_capacity() if is_large else None
 
     def holds(self, requests: Sequence[PartitionProduce], transaction: ProducerTransaction | None = None) -> bool:
         """True if some of these batches have not been appended yet, so their buffers must be kept."""

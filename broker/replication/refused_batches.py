@@ -97,7 +97,7 @@ class RefusedBatches:
             if _waits_for_it_still(known, header, states, now_ms) and _is_behind(new.sequence, known.sequence):
                 return
             del self._refused[key]
-        _make_room(self._refused)
+        _evict_oldest_if_full(self._refused)
         self._refused[key] = new
 
     def overtaken_by(
@@ -147,10 +147,10 @@ class RefusedBatches:
         refused = _Refused(came.producer_epoch, came.sequence, error, now_ms)
         if again or not _is_missing(refused, header.producer_id, states):
             if self._out_of_order.get(key, (-1, 0))[0] != header.producer_epoch:
-                _make_room(self._out_of_order)
+                _evict_oldest_if_full(self._out_of_order)
                 self._out_of_order[key] = (header.producer_epoch, now_ms)
             return None
-        _make_room(self._early)
+        _evict_oldest_if_full(self._early)
         self._early[key] = came
         self.refused(topic, partition, header, states, error, now_ms)
         return error
@@ -161,7 +161,7 @@ class RefusedBatches:
         return epoch == header.producer_epoch and now_ms >= since_ms + GIVEN_UP_AFTER_MS
 
 
-def _make_room(entries: dict[_Key, Any]) -> None:
+def _evict_oldest_if_full(entries: dict[_Key, Any]) -> None:
     if len(entries) >= REFUSED_MAX:
         del entries[next(iter(entries))]
 

@@ -181,9 +181,9 @@ class SlowAppend:
         if error is ErrorCode.NONE:
             self._guard = join.guard
             return True
-        told = transaction.produce_error(error)
+        client_error = transaction.produce_error(error)
         message = f"the coordinator of transaction {transaction.transactional_id} says: {error.message}"
-        whole.decide(self._index, (self._appender.refuse(request, told, message), None, None))
+        whole.decide(self._index, (self._appender.refuse(request, client_error, message), None, None))
         return False
 
     def refuse(self, error: KafkaError) -> None:
@@ -207,7 +207,7 @@ class SlowAppends:
         self._tasks: set[asyncio.Task[None]] = set()
         self._bytes = 0  # of all waiting batches
         self._uncounted_bytes = 0  # of those whose server does not limit them
-        self._has_room = asyncio.Event()
+        self._has_capacity = asyncio.Event()
         self._closing = False
 
     def __contains__(self, name: QueueName) -> bool:
@@ -218,11 +218,11 @@ class SlowAppends:
         """See `UNPREPARED_BYTES_MAX`."""
         return self._uncounted_bytes >= UNPREPARED_BYTES_MAX and not self._closing
 
-    async def room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Returns once more batches may be added, or when the broker stops and refuses them."""
         while self.full:
-            self._has_room.clear()
-            await self._has_room.wait()
+            self._has_capacity.clear()
+            await self._has_capacity.wait()
 
     def add(
         self,
@@ -278,7 +278,7 @@ class SlowAppends:
             self._bytes -= append.size
             self._uncounted_bytes -= append.uncounted_size
             if not self.full:
-                self._has_room.set()
+                self._has_capacity.set()
         del self._queues[name]
         self.any = self._closing or bool(self._queues)
 
@@ -301,7 +301,7 @@ class SlowAppends:
         Later ones must be refused in every partition, because they may follow directly after a refused one (rule 17).
         """
         self._closing = self.any = True
-        self._has_room.set()
+        self._has_capacity.set()
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()

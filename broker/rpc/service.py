@@ -212,7 +212,7 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
             await memory
 
     def _memory_for(self, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
-        return self._replica_manager.appender.room_for(
+        return self._replica_manager.appender.wait_for_capacity(
             map(_produce_of, request.partitions), is_transactional=bool(request.transactional_id)
         )
 

@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 DECISIONS_MAX: Final = 100_000
 """Remembered decisions. With more, it forgets all of them."""
 _NAME_LENGTH_MAX: Final = 249
-"""Decisions about longer names are not remembered: strangers can make up any number of them, and fill the memory."""
+"""Decisions about longer names are not remembered: clients can make up any number of them, and fill the memory."""
 
 
 class Authorizer:

@@ -3,7 +3,7 @@
     RULE:^CN=([^,]+),.*$/$1/L,DEFAULT
 
 The first rule whose pattern matches the whole subject gives the name; `L` or `U` at its end change the case. DEFAULT
-keeps the subject. Patterns run in linear time, because strangers choose what is in their certificates.
+keeps the subject. Patterns run in linear time, because clients choose what is in their certificates.
 """
 
 from __future__ import annotations

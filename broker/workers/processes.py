@@ -73,7 +73,7 @@ class Workers:
             threading.Thread(
                 target=self._watch, args=(loop, worker_id, process), name=f"worker-{worker_id}", daemon=True
             ).start()
-        self._tell(settings_line(self._properties))
+        self._send_to_all(settings_line(self._properties))
 
     def let_register(self, image: MetadataImage) -> None:
         """Call it when the broker has registered.
@@ -93,7 +93,7 @@ class Workers:
                 f"num.workers needs this version of Klamm on all brokers; upgrade or unregister broker {older[0]}",
                 needs_a_human=True,
             )
-        self._tell(MAY_REGISTER)
+        self._send_to_all(MAY_REGISTER)
 
     async def wait_until_serving(self) -> None:
         """Never returns if a worker ends first; `on_end` says so."""
@@ -115,7 +115,7 @@ class Workers:
         self._changed.clear()
         await self._changed.wait()
 
-    def _tell(self, order: bytes) -> None:
+    def _send_to_all(self, order: bytes) -> None:
         for process in self._running.values():
             assert process.stdin is not None
             with contextlib.suppress(BrokenPipeError):  # it has ended, which its thread reports

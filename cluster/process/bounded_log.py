@@ -1,4 +1,4 @@
-"""Log lines that clients can cause. They are bounded, so that a stranger cannot fill the disk."""
+"""Log lines that clients can cause. They are bounded, so that an attacker cannot fill the disk."""
 
 from __future__ import annotations
 

@@ -172,7 +172,7 @@ class RealFileSystem:
             return None
 
 
-def lacks_room(error: OSError) -> bool:
+def is_out_of_space(error: OSError) -> bool:
     """True if the disk is full, or the user's part of it."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 

@@ -30,12 +30,12 @@ def log_to_stderr(node: str, level: str) -> None:
     sys.stderr = io.TextIOWrapper(raw, "utf-8", "backslashreplace", write_through=True)
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(LineFormatter(node))
-    handler.addFilter(is_to_be_told)
+    handler.addFilter(should_log)
     handler.addFilter(BoundedRecords(_GRPC_LOGGER))
     logging.basicConfig(level=level, handlers=[handler])
 
 
-def tell_starter(line: str) -> None:
+def report_to_starter(line: str) -> None:
     """Writes one line to stdout for the process that started this one (`klamm.deploy.machine.node_process`).
 
     Errors are ignored: the starter may have ended, or stdout may be a file on a full disk. It has no buffer, as above.
@@ -44,12 +44,12 @@ def tell_starter(line: str) -> None:
         stdout.write(f"{line}\n".encode())
 
 
-def tell_logs_loaded(loaded: int, count: int) -> None:
+def report_logs_loaded(loaded: int, count: int) -> None:
     """Reports the progress of a long start, so that the process which started this one goes on waiting."""
-    tell_starter(f"STARTING {loaded} of {count} logs are loaded")
+    report_to_starter(f"STARTING {loaded} of {count} logs are loaded")
 
 
-def is_to_be_told(record: logging.LogRecord) -> bool:
+def should_log(record: logging.LogRecord) -> bool:
     """True if the record should be written. gRPC logs an error with a traceback if a client has gone before its
     response was sent. This turns it into one line at level INFO.
     """

@@ -28,7 +28,7 @@ from ...proto.transport.local_sockets import close_connections_to_nodes
 from ...proto.transport.node_network import NodeNetwork
 from ...proto.transport.tls.certificates import look_at_all, watch_all
 from .grpc_threads import read_without_pool
-from .log_format import log_to_stderr, tell_starter
+from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
 from .monitoring.monitor import Monitor
@@ -157,7 +157,7 @@ async def serve(
         addresses = await node.start_or_stop()
         if addresses is not None:
             http = f" http={monitor.address}" if monitor.address else ""
-            tell_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} version={__version__}")
+            report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} version={__version__}")
             if on_ready is not None:
                 tasks.append(loop.create_task(_call_when_ready(node, on_ready), name="call-when-ready"))
             await node.wait_for_stop()

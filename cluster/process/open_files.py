@@ -1,4 +1,4 @@
-"""The limit of open files, which a node raises for itself, and the parts of it that strangers could take."""
+"""The limit of open files, which a node raises for itself, and the parts of it that attackers could take."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def raise_open_files_limit() -> None:
 def grpc_connections_max() -> int | None:
     """How many connections a broker accepts for gRPC: a quarter of the open files that it may have. None: no limit.
 
-    Strangers cannot be told from clients before they log in. Without a limit, they could take all descriptors, and the
+    Attackers look like clients until the login. Without a limit, they could take all descriptors, and the
     logs and the Kafka clients would have none.
     """
     return _part(4, _CONNECTIONS_MIN)
@@ -45,7 +45,7 @@ def grpc_connections_max() -> int | None:
 def node_connections_max() -> int | None:
     """The same for a port where nodes serve each other: a sixteenth.
 
-    Strangers have no certificate, but they can connect, and then say nothing for a while.
+    Attackers have no certificate, but they can connect, and then say nothing for a while.
     """
     return _part(16, _NODE_CONNECTIONS_MIN)
 

@@ -1,6 +1,6 @@
 """The audit trail: one line in the log for each denial, with the principal, the address and the resource.
 
-A refused client often asks again, thousands of times a second, and a stranger can ask for any number of names. So the
+A refused client often asks again, thousands of times a second, and anybody can ask for any number of names. So the
 same denial is logged once in a while, and there is a limit for all denials together.
 """
 
@@ -35,7 +35,7 @@ class AuditTrail:
     """One for each process that decides about access."""
 
     def __init__(self) -> None:
-        self._logged: set[int] = set()  # hashes, because strangers choose how long names are
+        self._logged: set[int] = set()  # hashes, because clients choose how long names are
         self._ends_ms = 0  # when everything may be logged again
         self._left_out = 0
 

@@ -17,11 +17,11 @@ T = TypeVar("T")
 
 
 class AlreadyReportedError(KafkaConfigurationError):
-    """Something depends on a setting that has a complaint, or all complaints are raised together."""
+    """Something depends on a setting that has an error, or all errors are raised together."""
 
 
 class ConfigErrors:
-    """The complaints about one file, and the names of the settings that have no value because of them."""
+    """The errors in one file, and the names of the settings that have no value because of them."""
 
     def __init__(self) -> None:
         self.faulty: set[str] = set()
@@ -29,24 +29,24 @@ class ConfigErrors:
 
     @contextmanager
     def about(self, *names: str) -> Iterator[None]:
-        """Keeps the complaint of a check in this block, which is about the settings with these names."""
+        """Keeps the error of a check in this block, which is about the settings with these names."""
         try:
             yield
         except AlreadyReportedError:
             if not self._messages:
-                raise  # a bug: nothing has been told
+                raise  # a bug: no error has been recorded
             self.faulty.update(names)
         except KafkaConfigurationError as error:
             self.faulty.update(names)
             self._messages.append(str(error))
 
     def result(self, read: Callable[[], T]) -> T:
-        """Returns what `read` returns. If that complains, there is no result, and `check` must raise before its use."""
+        """Returns what `read` returns. If that fails, there is no result, and `check` must raise before its use."""
         with self.about():
             return read()
         return cast(T, None)
 
     def check(self) -> None:
-        """:raises KafkaConfigurationError: there are complaints; names all of them"""
+        """:raises KafkaConfigurationError: there are errors; names all of them"""
         if self._messages:
             raise AlreadyReportedError("\n".join(self._messages))

@@ -104,32 +104,30 @@ class Translation:
     remarks: tuple[str, ...] = ()
 
 
-def from_kafka(
-    properties: Mapping[str, str], roles: frozenset[str], complaints: ConfigErrors | None = None
-) -> Translation:
+def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: ConfigErrors | None = None) -> Translation:
     """Translates the settings of a node with these roles: "broker", "controller" or both.
 
     Klamm's own names pass unchanged, so that every configuration file can go through here.
 
-    With `complaints`, it adds its own to them, and leaves out what they are about. The caller then has to check them.
+    With `errors`, it adds its own to them, and leaves out what they are about. The caller then has to check them.
 
     :raises KafkaConfigurationError: a setting of Kafka has a value that Klamm cannot follow
     """
-    told = ConfigErrors() if complaints is None else complaints
+    collected = ConfigErrors() if errors is None else errors
     found = dict(properties)
     remarks: list[str] = []
     for kafkas, own in _RENAMED.items():
         if kafkas in found:
             value = found.pop(kafkas)
-            with told.about():
+            with collected.about():
                 if kafkas == "broker.id" and found.get(own, value) != value:
                     raise KafkaConfigurationError(f"{kafkas}={value}, but {own}={found[own]}: remove one of them")
             found.setdefault(own, value)
     if "broker" in roles:
-        _translate_times(found, told)
-    with told.about(*_OF_LISTENERS):
+        _translate_times(found, collected)
+    with collected.about(*_OF_LISTENERS):
         _translate_listeners(found, roles, remarks)
-    for name in _OF_LISTENERS & told.faulty:
+    for name in _OF_LISTENERS & collected.faulty:
         found.pop(name, None)
     _translate_quorum(found, roles)
     for name, same in _MEANS_THE_SAME.items():
@@ -140,18 +138,18 @@ def from_kafka(
         for name in idle:
             del found[name]
         remarks.append(f"these settings of Apache Kafka have no effect in Klamm: {', '.join(idle)}")
-    if complaints is None:
-        told.check()
+    if errors is None:
+        collected.check()
     return Translation(found, tuple(remarks))
 
 
-def _translate_times(found: dict[str, str], complaints: ConfigErrors) -> None:
+def _translate_times(found: dict[str, str], errors: ConfigErrors) -> None:
     for own, others in _TIMES:
         for name, unit_ms in others:
             text = found.pop(name, None)
             if text is None or own in found:
                 continue
-            with complaints.about():
+            with errors.about():
                 if not _NUMBER.fullmatch(text):
                     raise KafkaConfigurationError(f"{name}={text}: must be a whole number")
                 found[own] = text if text.startswith("-") else str(int(text) * unit_ms)
@@ -232,8 +230,8 @@ def _complete(
     if host:
         return
     # For Kafka this means every interface. Here that takes a word: an advertised address that others can use.
-    told, _ = advertised.get(name, ("", ""))
-    host = "0.0.0.0" if told and not _LOOPBACK.fullmatch(told) else _LOOPBACK_HOST
+    advertised_host, _ = advertised.get(name, ("", ""))
+    host = "0.0.0.0" if advertised_host and not _LOOPBACK.fullmatch(advertised_host) else _LOOPBACK_HOST
     listeners[name] = (host, port)
     if host == _LOOPBACK_HOST:
         shown = _PLAINTEXT if name == KAFKA_LISTENER else name
@@ -253,16 +251,16 @@ def _add_grpc(
 ) -> None:
     """Adds the listener for other brokers and Klamm's clients, near the one for Kafka clients.
 
-    If those must log in, it is open to this machine alone: nobody should find a second door that is not locked.
+    If those must log in, it is open to this machine alone: there must be no way around the login.
     """
     host, port = listeners[kafka]
     if not port.isdecimal() or int(port) + _GRPC_PORT_ABOVE > _PORT_MAX:
         raise KafkaConfigurationError(f"listeners: add {GRPC_LISTENER}://host:port; brokers use it for replication")
     own_port = str(int(port) + _GRPC_PORT_ABOVE) if int(port) else port
     listeners[GRPC_LISTENER] = (_LOOPBACK_HOST if is_secure else host, own_port)
-    told, _ = advertised.get(kafka, ("", ""))
-    if told and not is_secure:
-        advertised.setdefault(GRPC_LISTENER, (told, own_port))
+    advertised_host, _ = advertised.get(kafka, ("", ""))
+    if advertised_host and not is_secure:
+        advertised.setdefault(GRPC_LISTENER, (advertised_host, own_port))
     where = f"port {own_port} of this machine" if is_secure else f"port {own_port}"
     remarks.append(
         f"other brokers and Klamm's own clients connect to {where}; to change it, add {GRPC_LISTENER}://host:port to "

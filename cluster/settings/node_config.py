@@ -101,14 +101,14 @@ class ConfigDefinition:
         """True if a file of this role may have the key."""
         return name in self.keys or name.startswith(self.prefixes)
 
-    def resolve(self, properties: Mapping[str, str], complaints: ConfigErrors | None = None) -> ConfigValues:
+    def resolve(self, properties: Mapping[str, str], errors: ConfigErrors | None = None) -> ConfigValues:
         """Reads each property by its key and fills in the defaults.
 
-        With `complaints`, it adds its own to them. The caller then has to check them.
+        With `errors`, it adds its own to them. The caller then has to check them.
 
         :raises KafkaConfigurationError: unknown keys, missing ones, and values that are not valid; names all of them
         """
-        found = ConfigErrors() if complaints is None else complaints
+        found = ConfigErrors() if errors is None else errors
         with found.about():
             self.check_names(properties)
         values: dict[str, Any] = {}
@@ -116,7 +116,7 @@ class ConfigDefinition:
             if name not in found.faulty:
                 with found.about(name):
                     values[name] = _read(key, properties.get(name))
-        if complaints is None:
+        if errors is None:
             found.check()
         return ConfigValues(values, frozenset(properties))
 

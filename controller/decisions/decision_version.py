@@ -21,7 +21,7 @@ LAST_COPIES_KEPT: Final = 1
 """A broker that holds the last copy of a partition cannot be unregistered."""
 REASSIGNMENTS_ENDED_BY_ELECTIONS: Final = 1
 """An election that brings every target replica into the ISR completes the reassignment."""
-ROOM_ASKED_FIRST: Final = 1
+PARTITION_LIMIT_CHECKED_FIRST: Final = 1
 """Topics with too many partitions for the cluster are rejected before their replicas are chosen."""
 FEW_NEAREST_KEYS: Final = 1
 """Only the first unknown configuration keys of a command get a suggestion."""

@@ -149,7 +149,7 @@ def decide_alter_scram_credentials(
     if refusal is not None:
         return refusal
     times_named = Counter(message.user for message in (*command.deletions, *command.upsertions))
-    room = USERS_MAX - len(image.scram_credentials)
+    remaining = USERS_MAX - len(image.scram_credentials)
     outcomes: dict[str, ItemError | None] = {}
     records: list[MetadataRecord] = []
     for messages, is_deletion in ((command.deletions, True), (command.upsertions, False)):
@@ -160,7 +160,7 @@ def decide_alter_scram_credentials(
                 )
             elif is_deletion:
                 change = _deletion(image, message)
-            elif len(records) >= room:
+            elif len(records) >= remaining:
                 change = ItemError(ErrorCode.POLICY_VIOLATION, f"a cluster has at most {USERS_MAX} credentials")
             else:
                 change = decide_credential(message)
@@ -238,12 +238,12 @@ def decide_alter_client_quotas(
         by_entity.setdefault(entity_of(quota.entity), []).append(quota)
     outcomes = []
     records: list[MetadataRecord] = []
-    room = QUOTAS_MAX - len(image.quotas)
+    remaining = QUOTAS_MAX - len(image.quotas)
     for entity, quotas in by_entity.items():
         problem = _entity_problem(entity) or _quotas_problem(entity, quotas)
         if problem is None and entity not in image.quotas:
-            room -= 1
-            problem = None if room >= 0 else f"a cluster has quotas for at most {QUOTAS_MAX} entities"
+            remaining -= 1
+            problem = None if remaining >= 0 else f"a cluster has quotas for at most {QUOTAS_MAX} entities"
         if problem is None:
             records.extend(_quota_records(image, entity, quotas))
         outcomes.append(

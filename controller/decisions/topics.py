@@ -25,7 +25,7 @@ from ...proto.identifiers import BrokerId, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
 from .assignments import assigned_replicas, assignments_error, new_partition
 from .configs import KeyCheck
-from .decision_version import LEADER_EPOCHS_CONTINUED, ROOM_ASKED_FIRST
+from .decision_version import LEADER_EPOCHS_CONTINUED, PARTITION_LIMIT_CHECKED_FIRST
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .placement import ReplicaPlacer, replication_factor_error
 from .result import ControllerResult, ItemError, refused
@@ -82,7 +82,7 @@ class _TopicCreation:
         placed = self._place(topic)
         if isinstance(placed, ItemError):
             return _refused_topic(topic, placed)
-        error = self._room_error(len(placed))
+        error = self._partition_limit_error(len(placed))
         if error is not None:
             return _refused_topic(topic, error)
         self._take_in(topic, topic_id, placed)
@@ -134,7 +134,7 @@ class _TopicCreation:
             return ItemError(ErrorCode.INVALID_REQUEST, f"topic id {topic_id} is taken")
         return None
 
-    def _room_error(self, partition_count: int) -> ItemError | None:
+    def _partition_limit_error(self, partition_count: int) -> ItemError | None:
         total = self._image.partition_count + self._new_partitions + partition_count
         if total <= PARTITIONS_TOTAL_MAX:
             return None
@@ -174,8 +174,8 @@ class _TopicCreation:
             default = default_replication_factor(self.placer.broker_count)
             replication_factor = int(defaults.get("default.replication.factor", default))
         error = replication_factor_error(replication_factor, self.placer)
-        if error is None and self._version >= ROOM_ASKED_FIRST:
-            error = self._room_error(partition_count)
+        if error is None and self._version >= PARTITION_LIMIT_CHECKED_FIRST:
+            error = self._partition_limit_error(partition_count)
         if error is not None:
             return error
         return self.placer.place(partition_count, replication_factor)

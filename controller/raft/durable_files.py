@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...cluster.process.file_system import RealFileSystem, lacks_room, user_of, write_all, write_file_atomically
+from ...cluster.process.file_system import RealFileSystem, is_out_of_space, user_of, write_all, write_file_atomically
 from ...cluster.process.folder_owner import LOCK
 from .contract import DataFolderError
 
@@ -114,7 +114,7 @@ def _with_spare(spare: SpareSpace | None, write: Callable[[], None]) -> None:
         try:
             return write()
         except OSError as error:
-            if spare is None or not lacks_room(error) or not spare.give_up_some():
+            if spare is None or not is_out_of_space(error) or not spare.give_up_some():
                 raise
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import overload
 
 from ...cluster.invariant import invariant
-from ...cluster.process.file_system import lacks_room
+from ...cluster.process.file_system import is_out_of_space
 from ...proto.identifiers import NodeId
 from .contract import VOTERS, WAY_OUT, DataFolderError, Entry
 from .durable_files import DurableFiles, JournalFile
@@ -156,7 +156,7 @@ class Journal:
             self._file.write_at(data + bytes(self.preallocated_bytes), self._end)
             self._allocated = end + self.preallocated_bytes
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             self._file.write_at(data, self._end)
             self._allocated = end  # some zeros may follow, and are written over

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from ...cluster.clock import Clock
 from ...cluster.invariant import InvariantError, invariant
-from ...cluster.process.file_system import lacks_room
+from ...cluster.process.file_system import is_out_of_space
 from ...cluster.process.hidden_package import hidden_package
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage
@@ -469,7 +469,7 @@ class RaftNode:
         self._step()
 
     def _fail(self, error: Exception) -> None:
-        if isinstance(error, OSError) and lacks_room(error):
+        if isinstance(error, OSError) and is_out_of_space(error):
             self._leave_until_there_is_space(error)
             return
         if isinstance(error, StateError):

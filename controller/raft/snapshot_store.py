@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.file_system import lacks_room
+from ...cluster.process.file_system import is_out_of_space
 from .contract import WAY_OUT, DataFolderError, Entry
 from .durable_files import DurableFiles
 
@@ -179,7 +179,7 @@ class SnapshotStore:
         try:
             self.store(Snapshot(previous, last, self._take(), self._voters_at(last[1])))
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             logger.error("snapshot_not_taken last_index=%d error=%s", last[1], error)
             return

@@ -26,7 +26,7 @@ from typing import Final, TypeVar
 
 from ...broker import __main__ as broker
 from ...broker.config import BrokerConfig
-from ...cluster.process.log_format import tell_starter
+from ...cluster.process.log_format import report_to_starter
 from ...cluster.process.node_main import NEEDS_A_HUMAN, run_process
 from ...controller import __main__ as controller
 from ...controller.config import ControllerConfig
@@ -139,13 +139,13 @@ def _tell_ready(config: BrokerConfig) -> None:
     """Says which addresses clients will be told: that these are wrong is the most common mistake with containers."""
     listeners = [] if config.kafka is None else [(each.listen, each.advertised) for each in config.kafka.listeners]
     for listen, advertised in (*listeners, (config.listen, config.advertised)):
-        tell_starter(f"Clients that connect to port {listen.port} are told to use {advertised or listen}")
+        report_to_starter(f"Clients that connect to port {listen.port} are told to use {advertised or listen}")
     _tell_lines(config.node_id)
 
 
 def _tell_lines(node_id: int) -> None:
     for line in READY_LINES:
-        tell_starter(line.format(node_id=node_id))
+        report_to_starter(line.format(node_id=node_id))
 
 
 if __name__ == "__main__":

@@ -46,7 +46,7 @@ async def read_single(context: Context) -> Any:
     """The request of a call that has only one, but is served as a stream.
 
     gRPC reads a single request before it calls the method, but not those of a stream. On the wire both are the same, so
-    guards serve every request as a stream, and read it once they know the caller: strangers could fill the memory with
+    guards serve every request as a stream, and read it once they know the caller: attackers could fill the memory with
     large ones.
     """
     request = await context.read()

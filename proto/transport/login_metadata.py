@@ -1,7 +1,7 @@
 """What a client says in the call `Login`. It is in the call's metadata, not in its request.
 
 gRPC has one limit for the requests of all calls, and takes a request into memory before anybody can look at it. So
-strangers could fill a broker's memory with large requests, or keep it waiting for one. Metadata has a small limit of
+attackers could fill a broker's memory with large requests, or keep it waiting for one. Metadata has a small limit of
 its own, and is complete when the call begins.
 """
 

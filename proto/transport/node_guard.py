@@ -19,8 +19,8 @@ from .tls.names import certificate_names
 
 logger = logging.getLogger(__name__)
 
-_TOLD_EVERY_S: Final = 1.0
-"""At most one line in the log for this time: a stranger must not fill the disk."""
+_LOG_INTERVAL_S: Final = 1.0
+"""At most one line in the log for this time: an attacker must not fill the disk."""
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -32,7 +32,7 @@ class NodeGuard(grpc.aio.ServerInterceptor):
         """`cluster` is the name in this node's own certificate."""
         self._cluster = cluster
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
-        self._told_at_s = float("-inf")
+        self._logged_at_s = float("-inf")
 
     async def intercept_service(
         self,
@@ -78,8 +78,8 @@ class NodeGuard(grpc.aio.ServerInterceptor):
     async def refuse(self, method: str, reason: str, context: Context) -> NoReturn:
         """:raises grpc.aio.AbortError: always."""
         now_s = time.monotonic()
-        if now_s - self._told_at_s >= _TOLD_EVERY_S:
-            self._told_at_s = now_s
+        if now_s - self._logged_at_s >= _LOG_INTERVAL_S:
+            self._logged_at_s = now_s
             logger.warning("node_refused call=%s peer=%s reason=%s", method, context.peer(), reason)
         await end_call(context, grpc.StatusCode.PERMISSION_DENIED, reason)
 
@@ -160,7 +160,7 @@ def _stream(behaviour: Callable[..., AsyncIterator[Any]], admit: Admit, asks: st
 
 @lru_cache(maxsize=1_000)
 def _names(certificate: bytes) -> frozenset[NodeName]:
-    """A stranger's certificate may have names that cannot be read; then it names no node."""
+    """A foreign certificate may have names that cannot be read; then it names no node."""
     try:
         return node_names(certificate_names(certificate).uris)
     except ValueError:

@@ -122,7 +122,7 @@ def _sender_id(message: Any) -> int | None:
 
 
 HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
-"""Load balancers and monitoring ask for it, and are neither nodes nor users. `Watch` is not for them: strangers could
+"""Load balancers and monitoring ask for it, and are neither nodes nor users. `Watch` is not for them: attackers could
 keep so many of these calls open that there is no room for others."""
 
 _BROKER: Final = frozenset({NodeRole.BROKER})

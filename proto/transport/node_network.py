@@ -1,4 +1,4 @@
-"""How the nodes of one cluster reach each other, and what keeps strangers from posing as a node.
+"""How the nodes of one cluster reach each other, and what keeps attackers from posing as a node.
 
 On one machine, nodes talk through sockets in a directory that only their user may enter. So the operating system knows
 who a node is: nothing has to be signed or encrypted, and no port is open. A socket is named after the port that the

@@ -22,7 +22,7 @@ from .tls.certificates import Certificates, TlsStores
 
 logger = logging.getLogger(__name__)
 
-_TELL_EVERY_S: Final = 60.0
+_LOG_INTERVAL_S: Final = 60.0
 _SIGNS: Final = ("handshake", "verification", "socket closed")
 """In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes."""
 _GIVEN_UP: Final = "endpoint closing"
@@ -52,7 +52,7 @@ class RenewedChannel(grpc.aio.Channel):
 
     def __init__(self, target: str, certificates: Certificates, open_channel: Open) -> None:
         self._target = target
-        self._tell_at_s = 0.0
+        self._next_log_s = 0.0
         self._certificates = certificates
         self._open = open_channel
         self._old: set[_Connection] = set()
@@ -83,14 +83,14 @@ class RenewedChannel(grpc.aio.Channel):
         if self._is_closed or connection.is_old:
             return
         if connection.channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-            self._start(self._tell(call))
+            self._start(self._log_failure(call))
 
-    async def _tell(self, call: Any) -> None:
+    async def _log_failure(self, call: Any) -> None:
         """Logs why the connection failed, if that is about certificates."""
         now_s = asyncio.get_running_loop().time()
         reason = await call.details() or ""
-        if now_s >= self._tell_at_s and is_about_certificates(reason):
-            self._tell_at_s = now_s + _TELL_EVERY_S
+        if now_s >= self._next_log_s and is_about_certificates(reason):
+            self._next_log_s = now_s + _LOG_INTERVAL_S
             logger.warning(
                 "tls_connection_failed address=%s reason=%s; does each side trust the "
                 "authority of the other's certificate?",

@@ -178,10 +178,10 @@ class FakeFileSystem:
         self._step()
         content = bytes(data)
         if self.capacity is not None:
-            room = max(self.capacity - self.used, 0)
-            if content and not room:
+            free_bytes = max(self.capacity - self.used, 0)
+            if content and not free_bytes:
                 raise OSError(errno.ENOSPC, "disk full", path)
-            content = content[:room]
+            content = content[:free_bytes]
         killed = self.bytes_until_kill is not None and len(content) > self.bytes_until_kill
         if self.bytes_until_kill is not None:
             content = content[: self.bytes_until_kill]

@@ -43,7 +43,7 @@ OF_APACHE_KAFKA: Final = (
         "attributes & TRANSACTIONAL_FLAG and transaction is None",
     ),
     Hole(
-        "test_secrets_are_told_to_nobody", "broker/membership/config_description.py", "if key.is_sensitive", "if False"
+        "test_secrets_are_shown_to_nobody", "broker/membership/config_description.py", "if key.is_sensitive", "if False"
     ),
     Hole(
         "test_only_a_comparison_in_constant_time_decides",

@@ -77,7 +77,7 @@ async def _find(key: str, key_type: int, context: RequestContext) -> _Coordinato
         return _Coordinator(ErrorCode.INVALID_REQUEST, message)
     find = context.groups.find if key_type == _GROUP else context.transactions.find
     found = await find(key)
-    while not isinstance(found, ErrorCode) and await context.broker.lost_leaders.news_of(found):
+    while not isinstance(found, ErrorCode) and await context.broker.lost_leaders.wait_for_successor(found):
         found = await find(key)
     if isinstance(found, ErrorCode):
         return _Coordinator(found, found.message)

@@ -45,7 +45,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     if asked:
         await wait_for_failure_detection(context)
         while (leader := _lost_leader(asked, context)) is not None:
-            await context.broker.lost_leaders.news_of(leader)
+            await context.broker.lost_leaders.wait_for_successor(leader)
     if asked is None or (not asked and context.api_version == 0):
         image = admin.image()
         visible = _visible(context, image.topics, audited=False)

@@ -28,7 +28,7 @@ class DiskWatch:
         self._file_system = file_system
         self._folder = folder
         self._clock = clock
-        self._told: DiskState.ValueType = DISK_UNKNOWN
+        self._reported_state: DiskState.ValueType = DISK_UNKNOWN
         self._count_ms = 0  # when the next count is due
         self._is_unknown = False
 
@@ -44,7 +44,7 @@ class DiskWatch:
                 logger.warning("disk_space_unknown folder=%s error=%s", self._folder, error)
             self._is_unknown = True
         gauge.measured(space, now_ms)
-        before, self._told = self._told, gauge.state
+        before, self._reported_state = self._reported_state, gauge.state
         if gauge.state != before:
             self._log_change(before)
             self._count_ms = now_ms + _COUNT_MS

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ....cluster.clock import Clock
 from ....cluster.invariant import InvariantError
-from ....cluster.process.file_system import FileSystem, lacks_room, remove_if_present
+from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
 from ..disk_gauge import DiskGauge
@@ -119,7 +119,7 @@ class LogHousekeeping:
             (config.checkpoint_interval_ms, self._checkpoint),
             (config.checkpoint_interval_ms, self.remove_due),
         ]
-        makes_room = (self.apply_retention, self.remove_due)
+        frees_space = (self.apply_retention, self.remove_due)
         now = self._clock.monotonic_ms()
         # The first round comes soon. Otherwise a broker that restarts every night might never delete anything.
         due = [now + min(interval, _FIRST_LOOK_MS) for interval, _ in work]
@@ -136,7 +136,7 @@ class LogHousekeeping:
             now = self._clock.monotonic_ms()
             self._flush_by_time(now)
             for index, (interval, do) in enumerate(work):
-                if now >= due[index] or (self._disk.is_full and do in makes_room):
+                if now >= due[index] or (self._disk.is_full and do in frees_space):
                     due[index] = now + interval
                     await self._do(do)
 
@@ -271,9 +271,9 @@ class LogHousekeeping:
         try:
             return await self._checkpointer.checkpoint()
         except OSError as error:  # the next round tries again; until then recovery takes longer
-            level = logging.DEBUG if lacks_room(error) and self._disk.is_full else logging.ERROR
+            level = logging.DEBUG if is_out_of_space(error) and self._disk.is_full else logging.ERROR
             logger.log(level, "checkpoint_failed error=%s", error)
-            return lacks_room(error)
+            return is_out_of_space(error)
 
     def remove_later(self, path: str, delay_ms: int) -> None:
         """Removes a file or folder after `delay_ms`, when nobody can still be reading it."""

@@ -20,7 +20,7 @@ from typing import Final
 from uuid import UUID, uuid4
 
 from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, lacks_room
+from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints import read_clean_shutdown, remove_clean_shutdown, write_clean_shutdown
@@ -222,7 +222,7 @@ class LogManager:
             log = create_log(self._file_system, self._pool, place, config, self._clock.wall_ms())
         except OSError as error:
             what = f"{topic_partition}: cannot create {directory}: {error}"
-            if lacks_room(error):
+            if is_out_of_space(error):
                 raise DiskFullError(what, was_tried=True) from error
             raise KafkaStorageError(what) from error
         self._add(log)
@@ -238,9 +238,9 @@ class LogManager:
         self.run_marker.vouch_for_nothing()
         if self._on_log_failure is not None:
             # Not at once, so that the caller of the failed operation gets its error first.
-            asyncio.get_running_loop().call_soon(self._tell_of_failure, topic_partition)
+            asyncio.get_running_loop().call_soon(self._report_failure, topic_partition)
 
-    def _tell_of_failure(self, topic_partition: TopicPartition) -> None:
+    def _report_failure(self, topic_partition: TopicPartition) -> None:
         key = self.logs.key_of(topic_partition)
         if self._on_log_failure is None or key is None:
             return
@@ -323,11 +323,11 @@ class LogManager:
             )
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
-            told_ms = began_ms
+            reported_ms = began_ms
             for number, log in enumerate(_loaded(load, found, executor, is_clean=self.was_clean), 1):
                 self._add(log)
-                if self._clock.monotonic_ms() - told_ms >= PROGRESS_MS:
-                    told_ms = self._clock.monotonic_ms()
+                if self._clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
+                    reported_ms = self._clock.monotonic_ms()
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
                     if on_progress is not None:
                         on_progress(number, len(found))

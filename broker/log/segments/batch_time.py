@@ -31,14 +31,14 @@ def first_record_at(
     CRC.
     :raises InvalidRecordError: they would take too much memory.
     """
-    told = told_by_header(header, timestamp_ms, offset_min)
-    if told is not None:
-        return told
+    from_header = search_header(header, timestamp_ms, offset_min)
+    if from_header is not None:
+        return from_header
     steps = search(header, records_of(read_batch(), header), timestamp_ms, offset_min)
     return next((found for found in steps if found is not None), None)
 
 
-def told_by_header(header: RecordBatchHeader, timestamp_ms: int, offset_min: int) -> TimedOffset | None:
+def search_header(header: RecordBatchHeader, timestamp_ms: int, offset_min: int) -> TimedOffset | None:
     """Returns the first record if the header alone determines it."""
     # A compacted batch may have lost its first record, and its base timestamp may be a delete horizon.
     if header.record_count != header.last_offset_delta + 1 or header.attributes & DELETE_HORIZON_FLAG:

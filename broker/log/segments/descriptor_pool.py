@@ -65,7 +65,7 @@ class DescriptorPool:
         with self.lock:
             self._open.pop(holder, None)
 
-    def make_room(self) -> bool:
+    def free_descriptors(self) -> bool:
         """Closes half of the files, the oldest first. Returns False if none could be closed."""
         with self.lock:
             before = len(self._open)
@@ -75,20 +75,20 @@ class DescriptorPool:
                     self._open[candidate] = None
             return len(self._open) < before
 
-    def with_room(self, work: Callable[[], T]) -> T:
+    def with_descriptor_retry(self, work: Callable[[], T]) -> T:
         """Does the work. If no descriptor is left for it, closes other files and tries again."""
         try:
             return work()
         except OSError as error:
-            if not lacks_descriptors(error) or not self.make_room():
+            if not lacks_descriptors(error) or not self.free_descriptors():
                 raise
         return work()
 
-    def check_room(self, file_system: FileSystem, path: str) -> None:
+    def check_descriptors(self, file_system: FileSystem, path: str) -> None:
         """Call this before a change that must not stop half-way. `path` is any existing file.
 
         :raises OSError: too few descriptors are left.
         """
         with ExitStack() as opened:
             for _ in range(_NEEDED_AT_ONCE):
-                opened.callback(file_system.close, self.with_room(partial(file_system.open, path)))
+                opened.callback(file_system.close, self.with_descriptor_retry(partial(file_system.open, path)))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, lacks_room, remove_if_present, write_all
+from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
 from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
 from ..errors import CorruptFileError, DamagedBatchError
 from ..log_config import LogConfig
@@ -127,7 +127,7 @@ class Segment:
     def descriptor(self) -> int:
         """Returns the open file. It stays valid until the next call to any segment."""
         if self._descriptor < 0:
-            self._descriptor = self._pool.with_room(partial(self._file_system.open, self.path))
+            self._descriptor = self._pool.with_descriptor_retry(partial(self._file_system.open, self.path))
             self._close_wanted = False
             self._pool.opened(self)
         self.recently_used = True
@@ -274,7 +274,7 @@ class Segment:
         self.offset_index.write_out()
         self.time_index.write_out()
 
-    def write_indexes_if_room(self, *, final: bool) -> None:
+    def maybe_write_indexes(self, *, final: bool) -> None:
         """Like `write_indexes`, but a full disk is no error. An index without space stays in memory, and the next start
         rebuilds it. The same goes for an index whose file was damaged.
         """
@@ -283,7 +283,7 @@ class Segment:
         except CorruptFileError as error:
             logger.warning("log_index_not_written path=%s error=%s", self.path, error)
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             logger.warning("log_index_not_written path=%s error=%s", self.path, error)
             self.offset_index.empty_half_written()
@@ -475,7 +475,7 @@ class Segment:
         try:
             return self.rename_deleted()
         except OSError as error:
-            if not lacks_room(error):
+            if not is_out_of_space(error):
                 raise
             logger.warning("log_file_removed_at_once path=%s error=%s", self.path, error)
         self.remove()

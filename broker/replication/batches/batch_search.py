@@ -12,7 +12,7 @@ from collections.abc import Callable
 from ....proto.errors import InvalidRecordError
 from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.compression import records_of
-from ...log.segments.batch_time import TimedOffset, search, told_by_header
+from ...log.segments.batch_time import TimedOffset, search, search_header
 from .batch_preparation import in_thread
 from .prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 
@@ -41,7 +41,7 @@ class BatchSearch:
         self, header: RecordBatchHeader, read_batch: Callable[[], bytes], timestamp_ms: int, offset_min: int
     ) -> TimedOffset | None:
         """Like `batch_time.first_record_at`. :raises UnsearchedBatch: the search would take long."""
-        found = told_by_header(header, timestamp_ms, offset_min)
+        found = search_header(header, timestamp_ms, offset_min)
         key = _key(header, timestamp_ms, offset_min)
         if found is not None or key in self._known:
             return found or self._known[key]

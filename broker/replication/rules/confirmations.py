@@ -24,7 +24,7 @@ class Confirmations:
 
     def __init__(self) -> None:
         self._round = 0
-        self._heard: dict[BrokerId, int] = {}
+        self._confirmed_rounds: dict[BrokerId, int] = {}
         self._waiting: dict[Done, int] = {}  # in the order of the rounds
 
     @property
@@ -40,7 +40,7 @@ class Confirmations:
     def wanted_from(self, broker_id: BrokerId) -> int:
         """The round that this follower is to send back; 0 if it has sent the last. That somebody waits no longer
         changes nothing: a follower that owes an answer does not count as in sync for ever."""
-        return self._round if self._heard.get(broker_id, 0) < self._round else 0
+        return self._round if self._confirmed_rounds.get(broker_id, 0) < self._round else 0
 
     def begin(self, done: Done) -> None:
         """Begins a round; `done` is told when it ends."""
@@ -51,14 +51,14 @@ class Confirmations:
         """Whoever began with this waits no longer."""
         self._waiting.pop(done, None)
 
-    def heard(self, broker_id: BrokerId, confirmed_round: int) -> None:
+    def follower_confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:
         """A follower sent a round back."""
-        if confirmed_round > self._heard.get(broker_id, 0):
-            self._heard[broker_id] = min(confirmed_round, self._round)
+        if confirmed_round > self._confirmed_rounds.get(broker_id, 0):
+            self._confirmed_rounds[broker_id] = min(confirmed_round, self._round)
 
     def settle(self, possible_successors: Iterable[BrokerId]) -> None:
         """Ends the rounds that all of these have sent back."""
-        reached = min((self._heard.get(each, 0) for each in possible_successors), default=self._round)
+        reached = min((self._confirmed_rounds.get(each, 0) for each in possible_successors), default=self._round)
         ended = []
         for done, number in self._waiting.items():
             if number > reached:

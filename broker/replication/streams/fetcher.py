@@ -59,7 +59,7 @@ class ReplicaFetcher:
         self._session = FollowerSession(broker_id, leader_id, random, quota)
         self._marked: dict[PartitionKey, None] = {}
         self._credit_bytes = 0
-        self._news = asyncio.Event()
+        self._has_requests = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -93,7 +93,7 @@ class ReplicaFetcher:
 
     def _mark(self, key: PartitionKey) -> None:
         self._marked[key] = None
-        self._news.set()
+        self._has_requests.set()
 
     def _ask_again(self, key: PartitionKey) -> None:
         self._session.throttled.discard(key)
@@ -149,7 +149,7 @@ class ReplicaFetcher:
             first = keys[:REQUEST_PARTITIONS_MAX]
             await stream.write(self._session.request(self._broker_epoch(), first, CREDIT_BYTES))
             if self._marked:
-                self._news.set()
+                self._has_requests.set()
             writer = asyncio.create_task(self._write(stream), name=f"fetcher-writer-{self.leader_id}")
             while True:
                 await self._receive(stream)
@@ -174,14 +174,14 @@ class ReplicaFetcher:
         for key, wait_ms in received.ask_later:
             asyncio.get_running_loop().call_later(wait_ms / 1000, self._ask_again, key)
         if self._marked or self._credit_bytes:
-            self._news.set()
+            self._has_requests.set()
 
     async def _write(self, stream: ReplicaStream) -> None:
         """Sends the positions of marked partitions. Ends at the first failure, which the reader will see too."""
         try:
             while True:
-                await self._news.wait()
-                self._news.clear()
+                await self._has_requests.wait()
+                self._has_requests.clear()
                 marked, self._marked = self._marked, {}
                 credit_bytes, self._credit_bytes = self._credit_bytes, 0
                 keys = tuple(marked)

@@ -20,17 +20,17 @@ from ....proto.identifiers import BrokerId
 ELECTION_MS_MAX: Final = 1_000
 """A leader that has no successor after this time may have none for long. Clients are then told what the metadata says.
 """
-NEWS_MS_MAX: Final = 20
-"""Clients notice a crash at the same time as this broker, so a request may arrive a moment before the news."""
+DETECTION_MS_MAX: Final = 20
+"""Clients notice a crash at the same time as this broker, so a request may arrive a moment before it has noticed."""
 
 
 class LostLeaders:
-    """Lives on one event loop."""
+    """The leaders whose streams have just broken. Lives on one event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._lost_ms: dict[BrokerId, int] = {}
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def lost(self, broker_id: BrokerId) -> None:
         """The stream to this leader has broken."""
@@ -44,16 +44,16 @@ class LostLeaders:
 
     def look_again(self) -> None:
         """Something has changed, such as the metadata: those who wait see whether it concerns them."""
-        self._news.set()
-        self._news = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
-    async def hear(self) -> None:
-        """Gives the news of a crash time to arrive, for a client that may have noticed it."""
+    async def wait_for_detection(self) -> None:
+        """Gives this broker time to detect a crash that a client may have noticed already."""
         if not self.recent():
-            await self._wait_ms(NEWS_MS_MAX)
+            await self._wait_ms(DETECTION_MS_MAX)
 
-    async def news_of(self, leader_id: BrokerId) -> bool:
-        """Waits for news if this leader was lost just now. False: it was not, and there is nothing to wait for."""
+    async def wait_for_successor(self, leader_id: BrokerId) -> bool:
+        """Waits for the next change if this leader was just lost. False: it was not, so there is no need to wait."""
         left_ms = self.recent().get(leader_id)
         if left_ms is None:
             return False
@@ -69,9 +69,9 @@ class LostLeaders:
         return {broker_id: left for broker_id, left in left_ms.items() if left > 0}
 
     async def _wait_ms(self, wait_ms: int) -> None:
-        """Until there is news, but not for longer."""
+        """Waits for the next change, but at most this long."""
         try:
             async with asyncio.timeout(wait_ms / 1000):
-                await self._news.wait()
+                await self._changed.wait()
         except TimeoutError:
             pass

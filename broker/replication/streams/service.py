@@ -59,13 +59,13 @@ class _OpenStream:
         self.stream: Final = stream
         self.session: LeaderSession | None = None
         self.ended: ErrorCode | None = None
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._timer: asyncio.Handle | None = None
         # The time of the timer by the event loop's clock. uvloop's handle has none if the delay was less than 1 ms.
         self._wakes_at = 0.0
 
     def wake(self) -> None:
-        self._news.set()
+        self._wakeup.set()
 
     def wake_later(self, delay_ms: int) -> None:
         loop = asyncio.get_running_loop()
@@ -89,8 +89,8 @@ class _OpenStream:
     async def send(self, session: LeaderSession) -> None:
         """Sends responses as they become ready, until `end`."""
         while self.ended is None:
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             while self.ended is None and (response := session.next_response()) is not None:
                 await self.stream.write(response)
         if self.ended is not ErrorCode.NONE:
@@ -121,7 +121,7 @@ class ReplicationStreams:
         self._high_watermark_delay_ms = high_watermark_delay_ms
         self._quota = quota or ReplicationQuota(clock)
         self._open: dict[BrokerId, _OpenStream] = {}
-        self._news = asyncio.Event()  # set for a moment when the metadata have changed
+        self._metadata_changed = asyncio.Event()  # set for a moment when the metadata have changed
 
     async def serve(self, stream: ServerStream) -> None:
         """Serves one stream until it ends."""
@@ -186,7 +186,7 @@ class ReplicationStreams:
         try:
             async with asyncio.timeout(REGISTRATION_SECONDS):
                 while (registered := self._registered_epoch(broker_id)) is None or registered < broker_epoch:
-                    await self._news.wait()
+                    await self._metadata_changed.wait()
         except TimeoutError:
             logger.warning("replica_stream_refused follower=%d broker_epoch=%d registered=no", broker_id, broker_epoch)
             return False
@@ -198,8 +198,8 @@ class ReplicationStreams:
 
     def metadata_changed(self) -> None:
         """Refuses followers of an older registration, and looks again at positions that were ahead of this broker."""
-        self._news.set()
-        self._news.clear()
+        self._metadata_changed.set()
+        self._metadata_changed.clear()
         for broker_id, open_stream in tuple(self._open.items()):
             session = open_stream.session
             if session is None:
@@ -251,10 +251,10 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self,
         streams: ReplicationStreams,
         partition_of: PartitionOf = lambda topic, partition: None,
-        hears_controller: Callable[[], bool] = lambda: False,
+        has_controller_contact: Callable[[], bool] = lambda: False,
     ) -> None:
         """`partition_of` returns this broker's replica of a partition, or None."""
-        self._hears_controller = hears_controller
+        self._has_controller_contact = has_controller_contact
         self._streams = streams
         self._partition_of = partition_of
 
@@ -262,7 +262,10 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
     ) -> HighWatermarksResponse:
         """Tells other brokers how far the partitions are that this one leads."""
-        response, time_slice = HighWatermarksResponse(hears_controller=self._hears_controller()), TimeSlice()
+        response, time_slice = (
+            HighWatermarksResponse(has_controller_contact=self._has_controller_contact()),
+            TimeSlice(),
+        )
         for name in zip(request.topics, request.partitions, strict=False):
             partition = self._partition_of(*name)
             leader = None if partition is None else partition.leader

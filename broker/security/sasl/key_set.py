@@ -23,7 +23,7 @@ _BYTES_MAX: Final = 1024 * 1024
 _KEYS_MAX: Final = 1000
 _TIMEOUT_SECONDS: Final = 5.0
 _AGAIN_SECONDS: Final = 60.0
-"""An unknown key is looked for at most once in this time: strangers can invent names of keys."""
+"""An unknown key is looked for at most once in this time: anybody can invent names of keys."""
 _AFTER_FAILURE_SECONDS: Final = 5.0
 _WAIT_SECONDS: Final = 1.0
 """How long a login waits for newer keys if one that is known fits."""

@@ -111,7 +111,7 @@ class Certificates:
         self._lock = threading.Lock()
         self._looked_at_s = monotonic_s()
         self._warned_at_s = float("-inf")
-        self._complaint = ""
+        self._last_error = ""
         self._texts = self._read()
         self._current = self._load(self._texts)
         _IN_USE.add(self)
@@ -153,11 +153,11 @@ class Certificates:
                 logger.info(
                     "certificates_exchanged names=%s", self._current.key_store and self._current.key_store.names
                 )
-            self._complaint = ""
+            self._last_error = ""
         except KafkaConfigurationError as error:
-            if str(error) != self._complaint:
+            if str(error) != self._last_error:
                 logger.error("certificates_not_exchanged the old ones stay in use: %s", error)
-            self._complaint = str(error)
+            self._last_error = str(error)
         self._warn_before_expiry()
 
     def _warn_before_expiry(self) -> None:

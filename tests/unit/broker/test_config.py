@@ -148,7 +148,9 @@ REMOTE = MINIMAL.replace("127.0.0.1:9292", "127.0.0.1:9292,10.0.0.1:9292")
         ("listeners=GRPC://10.0.0.4:9192,KAFKA://127.0.0.1:9092\n", "KAFKA"),
     ],
 )
-def test_a_loopback_address_is_not_told_to_brokers_on_other_machines(tmp_path: Path, listeners: str, name: str) -> None:
+def test_a_loopback_address_is_not_advertised_to_brokers_on_other_machines(
+    tmp_path: Path, listeners: str, name: str
+) -> None:
     """If a controller is on another machine, so are brokers and clients, and loopback leads them to their own one."""
     with pytest.raises(KafkaConfigurationError) as refused:
         load(tmp_path, REMOTE + listeners)
@@ -165,8 +167,8 @@ def test_a_broker_among_other_machines_names_its_own_address(tmp_path: Path) -> 
 def test_who_says_so_may_advertise_a_loopback_address(tmp_path: Path) -> None:
     """For example, a container whose port is published on the machine of its clients."""
     published = "listeners=GRPC://0.0.0.0:9192,KAFKA://0.0.0.0:9092\n"
-    told = "advertised.listeners=GRPC://broker-1:9192,KAFKA://localhost:9092\n"
-    kafka = load(tmp_path, REMOTE + published + told).kafka
+    advertised_line = "advertised.listeners=GRPC://broker-1:9192,KAFKA://localhost:9092\n"
+    kafka = load(tmp_path, REMOTE + published + advertised_line).kafka
     assert kafka is not None and kafka.listeners[0].advertised == ("localhost", 9092)
 
 

@@ -68,7 +68,7 @@ def test_a_certificate_is_a_login_too_and_any_port_can_be_forgotten() -> None:
         assert any(f"add {name}:SASL_SSL" in remark for remark in found.remarks)
 
 
-def test_whoever_wants_certificates_besides_passwords_hears_where_to_say_so() -> None:
+def test_a_remark_names_the_setting_for_certificates_besides_passwords() -> None:
     lines = TWO + "ssl.truststore.location=/ca.pem\nssl.client.auth=required\n"
     own = "listener.name.outside.ssl.client.auth"
     assert [own in remark for remark in config(lines).remarks] == [True]
@@ -222,7 +222,7 @@ def test_a_private_key_in_a_setting_that_others_can_read_is_refused_without_show
     assert "MIIEvQ" not in str(refused.value)
 
 
-def test_secrets_are_told_to_nobody() -> None:
+def test_secrets_are_shown_to_nobody() -> None:
     found = config(TLS + "ssl.key.password=hidden\n")
     assert "hidden" not in repr(found)
     described = ConfigDescriber(BrokerId(1), BROKER_DEFINITION, found.properties).describe(

@@ -22,7 +22,7 @@ from klamm.proto.errors import KafkaError, KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch
 
 
-class Room:
+class Recorder:
     """Stands in for any dependency of the broker, and records the calls on it."""
 
     broker_epoch = BrokerEpoch(7)
@@ -34,8 +34,8 @@ class Room:
 
     def __getattr__(self, method: str) -> Callable[..., Any]:
         async def call(*_: object, **arguments: object) -> None:
-            told = "".join(f" {key}={value}" for key, value in sorted(arguments.items()))
-            self._calls.append(f"{self._name}.{method}{told}")
+            text = "".join(f" {key}={value}" for key, value in sorted(arguments.items()))
+            self._calls.append(f"{self._name}.{method}{text}")
             await self._on_call(self._calls[-1])
 
         return call
@@ -72,7 +72,7 @@ def stopped(
 
         names = "lifecycle transactions groups replica_manager kafka service grpc metadata metrics"
         for name in (*names.split(), "log_manager", "controller"):
-            setattr(server, f"_{name}", Room(name, calls, on_call))
+            setattr(server, f"_{name}", Recorder(name, calls, on_call))
         server._stall_watch = SimpleNamespace(stop=lambda: None)  # type: ignore[assignment]
         server._health = Health(())
         server._has_log = server._has_services = server._has_registered = True
@@ -133,7 +133,7 @@ def test_no_metadata_comes_once_the_replicas_have_stopped(tmp_path: Path) -> Non
     assert calls.index("metadata.stop") < calls.index("replica_manager.shutdown")
 
 
-def test_members_are_told_to_go_elsewhere_before_the_replicas_stop(tmp_path: Path) -> None:
+def test_members_are_sent_elsewhere_before_the_replicas_stop(tmp_path: Path) -> None:
     _, calls = stopped(tmp_path)
     order = [
         "lifecycle.controlled_shutdown",
@@ -149,9 +149,9 @@ def test_a_stop_that_hangs_says_where(
 ) -> None:
     """An operator whose broker does not stop kills it in the end, and then has only its log."""
     monkeypatch.setattr("klamm.broker.server.SLOW_STEP_SECONDS", 0.001)
-    told = "broker_stop_waits step=replicas waited_s=0.001"
-    stopped(tmp_path, hangs_in="replica_manager.shutdown", until=told)
-    assert told in caplog.messages
+    text = "broker_stop_waits step=replicas waited_s=0.001"
+    stopped(tmp_path, hangs_in="replica_manager.shutdown", until=text)
+    assert text in caplog.messages
 
 
 @pytest.mark.parametrize("call", ["lifecycle.controlled_shutdown", "replica_manager.shutdown", "grpc.stop"])
@@ -223,7 +223,7 @@ def test_a_broker_that_is_stopped_before_its_start_does_not_begin(tmp_path: Path
     assert not (tmp_path / "data").exists()
 
 
-def test_a_start_that_fails_while_it_is_called_off_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_that_fails_while_it_is_called_off_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         server = a_broker(tmp_path)
         loop = asyncio.get_running_loop()

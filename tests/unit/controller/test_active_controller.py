@@ -457,7 +457,7 @@ def test_a_topic_that_is_refused_does_not_count_for_the_quota() -> None:
     run(test)
 
 
-def test_the_quorum_is_changed_and_the_metadata_log_does_not_hear_of_it() -> None:
+def test_the_quorum_is_changed_and_the_metadata_log_stays_the_same() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         proposed = len(node.raft.proposed)

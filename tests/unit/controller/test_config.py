@@ -39,7 +39,7 @@ def test_what_the_file_says_holds() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("node.id=7\nmetadata.log.dir=/tmp/x\n" + VOTERS, "node.id=7: must be one of controller.quorum.voters"),
         ("node.id=1\n" + VOTERS, "metadata.log.dir is required"),
@@ -59,10 +59,10 @@ def test_what_the_file_says_holds() -> None:
         (FILE.replace(",2@127.0.0.1:9294", ""), "an odd number"),
     ],
 )
-def test_a_wrong_file_is_told_what_is_wrong(text: str, complaint: str) -> None:
+def test_the_error_for_a_wrong_file_names_the_mistake(text: str, message: str) -> None:
     with pytest.raises(KafkaConfigurationError) as refused:
         ControllerConfig.parse(text)
-    assert complaint in str(refused.value)
+    assert message in str(refused.value)
 
 
 def test_process_roles_may_stand_in_the_file() -> None:

@@ -77,7 +77,7 @@ def fenced(node: OneController) -> bool:
     return node.machine.image.brokers[BrokerId(1)].fenced
 
 
-def test_rule_20_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_told_so_at_once() -> None:
+def test_rule_20_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_is_informed_at_once() -> None:
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch)
@@ -181,7 +181,7 @@ def test_silence_fences_after_the_session_time_out() -> None:
     run(test, session_timeout_ms=200)
 
 
-def test_rule_11_a_stale_epoch_and_an_unknown_broker_are_told_so_and_the_stream_ends() -> None:
+def test_rule_11_a_stale_epoch_and_an_unknown_broker_get_an_error_and_the_stream_ends() -> None:
     async def test(node: OneController, epoch: int) -> None:
         stale = Wire(node)
         await stale.beat(epoch - 1)
@@ -230,7 +230,7 @@ def test_a_proposal_of_unknown_outcome_is_made_again() -> None:
     run(test)
 
 
-def test_rule_26_a_broker_that_wants_to_leave_is_told_when_it_may_without_asking_again() -> None:
+def test_rule_26_a_broker_that_wants_to_leave_is_informed_when_it_may_without_asking_again() -> None:
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch + 1)
@@ -258,7 +258,7 @@ def test_answers_are_not_queued() -> None:
     asyncio.run(main())
 
 
-def test_all_brokers_are_told_whose_disk_is_full_and_whoever_asks_how_full_each_is() -> None:
+def test_all_brokers_learn_whose_disk_is_full_and_whoever_asks_how_full_each_is() -> None:
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch + 1)

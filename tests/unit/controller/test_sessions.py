@@ -103,7 +103,7 @@ def test_silence_for_the_session_time_out_fences() -> None:
     assert controller.alive(2)
 
 
-def test_reports_of_a_stall_extend_the_session_and_each_stall_is_news_once() -> None:
+def test_reports_of_a_stall_extend_the_session_and_each_stall_is_reported_once() -> None:
     controller = Controller(cluster_of(1))
     for _ in range(2):
         controller.heartbeat(1)
@@ -212,7 +212,7 @@ def test_a_new_controller_gives_every_unfenced_broker_a_full_time_out() -> None:
     assert "no heartbeat" in controller.reason(controller.wait(20), 1)
 
 
-def test_a_broker_that_a_new_controller_has_not_heard_keeps_its_id_for_a_short_while_only() -> None:
+def test_a_broker_without_contact_to_a_new_controller_keeps_its_id_for_a_short_while_only() -> None:
     controller = Controller(cluster_of(1, 2), sessions=BrokerSessions(session_timeout_ms=30_000))
     controller.heartbeat(2)
     controller.wait(4_000)

@@ -14,4 +14,4 @@ async def wait_for_failure_detection(context: RequestContext) -> None:
     """Lets this broker hear of a crash that the client may have noticed: see `LostLeaders`."""
     broker = context.broker
     if broker.clock.monotonic_ms() - context.connection_opened_ms >= NEW_CONNECTION_MS:
-        await broker.lost_leaders.hear()
+        await broker.lost_leaders.wait_for_detection()

@@ -34,8 +34,8 @@ def log(disk: FakeFileSystem) -> PartitionLog:
 def test_rule_27_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: PartitionLog) -> None:
     before, path = content(log), log._segments.active.path
     size = len(disk.files[path].data)
-    for room in (0, 1, 40, 70):
-        disk.capacity = disk.used + room
+    for free_bytes in (0, 1, 40, 70):
+        disk.capacity = disk.used + free_bytes
         with pytest.raises(KafkaStorageError):
             append(log, b"new", producer_id=1, base_sequence=10)
         assert len(disk.files[path].data) == size

@@ -111,7 +111,7 @@ def test_a_disk_without_a_known_size_is_full_only_after_a_failed_write() -> None
     assert refuses(gauge)
 
 
-def test_the_controllers_are_told_which_broker_cannot_take_over() -> None:
+def test_the_controllers_learn_which_broker_cannot_take_over() -> None:
     reports = [gauge_at(free).report(3) for free in (2 * RESERVE, 2 * RESERVE - 1)]
     assert [report is not None and report.crowded for report in reports] == [False, True]
 

@@ -57,7 +57,7 @@ def test_a_flush_on_a_full_disk_does_not_fail_the_log(disk: FakeFileSystem) -> N
     assert content(again) == content(log)
 
 
-def test_an_index_that_was_made_anew_and_finds_no_room_leaves_the_flush_for_later(disk: FakeFileSystem) -> None:
+def test_an_index_that_was_made_anew_and_finds_no_space_leaves_the_flush_for_later(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     while log.segment_count == 1:
         append(log, b"x" * 20)
@@ -70,7 +70,7 @@ def test_an_index_that_was_made_anew_and_finds_no_room_leaves_the_flush_for_late
     assert log.recovery_point == log.log_end_offset
 
 
-def test_a_truncation_that_finds_no_room_for_the_recovery_point_changes_nothing(
+def test_a_truncation_that_finds_no_space_for_the_recovery_point_changes_nothing(
     disk: FakeFileSystem, log: PartitionLog
 ) -> None:
     asyncio.run(log.flush())
@@ -81,13 +81,13 @@ def test_a_truncation_that_finds_no_room_for_the_recovery_point_changes_nothing(
         log.truncate_to(Offset(3))
     assert (log.failure, log.log_start_offset, log.log_end_offset, content(log, 5)) == (None, 5, 10, before)
     assert (log.recovery_point, log._flusher.truncation_pending) == (10, False)
-    told: list[int] = []
-    log.lower_checkpoints = lambda log: told.append(log.recovery_point)
+    checkpoints: list[int] = []
+    log.lower_checkpoints = lambda log: checkpoints.append(log.recovery_point)
     log.truncate_to(Offset(3))
-    assert (told, log.log_end_offset) == ([3], 3)  # the disk's recovery point still covers all ten records
+    assert (checkpoints, log.log_end_offset) == ([3], 3)  # the disk's recovery point still covers all ten records
 
 
-def test_a_log_that_starts_over_makes_the_room_to_say_so(log: PartitionLog) -> None:
+def test_a_log_that_starts_over_frees_the_space_to_record_it(log: PartitionLog) -> None:
     """Until the recovery point is written, the disk claims ten synced records, so no new one may be appended."""
     sizes: list[int] = []
 
@@ -118,23 +118,23 @@ def test_what_was_cleaned_is_taken_back_at_each_try(log: PartitionLog) -> None:
     for _ in range(2):
         with pytest.raises(KafkaStorageError):
             log.truncate_fully_and_start_at(Offset(0))
-    told: list[int] = []
-    log.checkpoint_now = lambda log: told.append(log.cleaned_to)
+    checkpoints: list[int] = []
+    log.checkpoint_now = lambda log: checkpoints.append(log.cleaned_to)
     for _ in range(2):
         log.truncate_fully_and_start_at(Offset(0))
-    assert told == [0]
+    assert checkpoints == [0]
 
 
-def test_a_log_start_that_found_no_room_is_written_when_it_is_tried_again(log: PartitionLog) -> None:
+def test_a_log_start_that_found_no_space_is_written_when_it_is_tried_again(log: PartitionLog) -> None:
     """Otherwise a process that is killed would show deleted records again (rule 2)."""
     log.checkpoint_now = full
     with pytest.raises(KafkaStorageError):
         log.advance_log_start_to(Offset(3), at_once=True)
-    told: list[int] = []
-    log.checkpoint_now = lambda log: told.append(log.log_start_offset)
+    checkpoints: list[int] = []
+    log.checkpoint_now = lambda log: checkpoints.append(log.log_start_offset)
     for _ in range(2):
         assert not log.advance_log_start_to(Offset(3), at_once=True)
-    assert told == [3]
+    assert checkpoints == [3]
 
 
 def test_a_log_that_begins_anew_vouches_at_each_try_that_the_old_one_is_gone(
@@ -198,7 +198,7 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
     assert (content(again), again.epoch_cache.entries) == before
 
 
-def test_segments_whose_new_names_find_no_room_are_deleted_when_it_is_tried_again(
+def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_again(
     disk: FakeFileSystem, log: PartitionLog
 ) -> None:
     while log.segment_count < 4:
@@ -217,7 +217,7 @@ def test_segments_whose_new_names_find_no_room_are_deleted_when_it_is_tried_agai
     assert content(reopened(disk, clean=True, recovery_point=log.log_end_offset)) == content(log)
 
 
-def test_a_large_log_starts_over_where_no_new_name_finds_room(
+def test_a_large_log_starts_over_where_no_new_name_finds_space(
     disk: FakeFileSystem, log: PartitionLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the log could neither follow nor free space, however often it tries."""
@@ -232,7 +232,7 @@ def test_a_large_log_starts_over_where_no_new_name_finds_room(
 
 
 @pytest.mark.parametrize("name", [".log", ".snapshot"])
-def test_cleaned_segments_take_their_place_where_no_new_name_finds_room(name: str) -> None:
+def test_cleaned_segments_take_their_place_where_no_new_name_finds_space(name: str) -> None:
     """Otherwise the log would fail half-way, and only a restart could repair it."""
     for skip in range(4):
         whole = CleanedDisk()
@@ -332,16 +332,16 @@ def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_whole_one(
     log = new_log(disk, config)
     for number in range(40):
         append(log, b"%d" % number, timestamp=1_000 + number)
-    for room in range(0, 400, 7):
+    for free_bytes in range(0, 400, 7):
         full_disk = disk.copy()
-        full_disk.capacity = full_disk.used + room
+        full_disk.capacity = full_disk.used + free_bytes
         reopened(full_disk, config)
         full_disk.crash()
         again = reopened(full_disk, config, clean=True, recovery_point=40)
         assert next(iter(again.segments)).largest == (1_039, 39)
 
 
-def test_a_stop_that_found_no_room_for_indexes_is_clean() -> None:
+def test_a_stop_that_found_no_space_for_indexes_is_clean() -> None:
     whole = CleanedDisk(config=SMALL)
     log, disk = whole.log, whole.disk
     while log.segment_count < 3 or not log._segments.active.offset_index.count:

@@ -113,12 +113,12 @@ def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_
     log._flusher.flush_now(log.log_end_offset)
     flushed, whole = log.log_end_offset, content(log)
     append(log, b"not flushed", epoch=9)
-    told: list[tuple[int, bytes]] = []
-    log.lower_checkpoints = lambda log: told.append((log.recovery_point, content(log)[: len(whole)]))
+    checkpoints: list[tuple[int, bytes]] = []
+    log.lower_checkpoints = lambda log: checkpoints.append((log.recovery_point, content(log)[: len(whole)]))
     log.truncate_to(flushed)
-    assert not told
+    assert not checkpoints
     log.truncate_to(Offset(3))
-    assert told[0] == (log.log_end_offset, whole)
+    assert checkpoints[0] == (log.log_end_offset, whole)
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -99,7 +99,7 @@ def test_an_answer_that_is_an_error_is_not_retried() -> None:
     asyncio.run(main())
 
 
-def test_a_client_over_its_quota_hears_of_it_at_once() -> None:
+def test_a_client_over_its_quota_gets_the_error_at_once() -> None:
     """It waits itself (KIP-599). The same error without a time is for the broker: the controllers are busy."""
 
     async def main() -> None:

@@ -60,7 +60,7 @@ def test_the_others_know_whether_it_is_cut_off(others: list[bool | None], is_cut
                 if state is DOWN:
                     continue
                 server = broker_server()
-                servicer = ReplicationServicer(None, hears_controller=lambda state=state: state)  # type: ignore[arg-type, misc]
+                servicer = ReplicationServicer(None, has_controller_contact=lambda state=state: state)  # type: ignore[arg-type, misc]
                 add_ReplicationServicer_to_server(servicer, server)
                 brokers[BrokerId(number)] = registered(number, server.add_insecure_port("127.0.0.1:0"))
                 await server.start()
@@ -71,7 +71,7 @@ def test_the_others_know_whether_it_is_cut_off(others: list[bool | None], is_cut
     asyncio.run(main())
 
 
-def test_it_is_cut_off_only_while_it_hears_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_it_is_cut_off_only_while_it_has_no_controller_contact(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cut_off, "LOOK_S", 0.001)
     silent_s = 0.0
 

@@ -30,7 +30,7 @@ def follower() -> tuple[CleanedDisk, Partition]:
     return disk, partition
 
 
-def told_where_epoch_0_ends(partition: Partition) -> None:
+def receive_end_of_epoch_0(partition: Partition) -> None:
     end = EpochEndOffset(epoch=0, end_offset=LEADERS_START)
     partition.apply_leader_response(
         response(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=LEADERS_START)
@@ -39,7 +39,7 @@ def told_where_epoch_0_ends(partition: Partition) -> None:
 
 def test_rule_2_what_was_never_committed_is_not_shown_by_the_next_process_either() -> None:
     disk, partition = follower()
-    told_where_epoch_0_ends(partition)
+    receive_end_of_epoch_0(partition)
     assert (partition.log.log_start_offset, partition.log.log_end_offset) == (LEADERS_START, LEADERS_START)
     assert partition.high_watermark == LEADERS_START
     again = disk.restarted().log  # as after kill -9
@@ -50,7 +50,7 @@ def test_rule_2_it_is_hidden_before_it_is_cut_off() -> None:
     disk, partition = follower()
     disk.disk.fail_next("truncate", path_end=".log")
     with pytest.raises(KafkaStorageError):
-        told_where_epoch_0_ends(partition)
+        receive_end_of_epoch_0(partition)
     disk.disk.heal()
     assert disk.restarted().log.log_start_offset == LEADERS_START
 

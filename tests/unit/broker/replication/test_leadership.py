@@ -146,7 +146,7 @@ def test_a_leader_that_cannot_serve_its_followers_does_not_hold_their_silence_ag
     simulated(test)
 
 
-def test_under_min_isr_all_replicas_confirm_it_or_the_controllers_were_just_heard() -> None:
+def test_under_min_isr_all_replicas_confirm_it_or_the_controllers_just_responded() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, **{"min.insync.replicas": "2"})
         await produce(cluster, 1, b"a")
@@ -161,7 +161,7 @@ def test_under_min_isr_all_replicas_confirm_it_or_the_controllers_were_just_hear
     simulated(test)
 
 
-def test_whoever_waits_is_told_when_the_leadership_ends() -> None:
+def test_waiters_are_notified_when_the_leadership_ends() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await deposed(cluster)
         asked = asyncio.create_task(leader_of(cluster, 1).still_leads(lambda: True))
@@ -187,13 +187,13 @@ def test_rule_4_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata
         await cluster.until(lambda: led(cluster, 2) or led(cluster, 3))
         cluster.configure("t", {"min.insync.replicas": "1"})
         advanced: list[int] = []
-        told: list[bool] = []
+        confirmed: list[bool] = []
         deposed_leader = leader_of(cluster, 1)
         deposed_leader._high_watermark_advanced = advanced.append  # type: ignore[method-assign, assignment]
-        deposed_leader.confirm(told.append)
+        deposed_leader.confirm(confirmed.append)
         cluster.mend_all()
         await cluster.until(lambda: not led(cluster, 1))
-        assert (advanced, told) == ([], [False])
+        assert (advanced, confirmed) == ([], [False])
         assert partition(cluster, 1).config.min_insync_replicas == 1
         assert partition(cluster, 1).high_watermark >= before
 

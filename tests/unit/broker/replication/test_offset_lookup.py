@@ -164,20 +164,20 @@ def test_records_that_cannot_be_read_are_an_answer(tmp_path: Path, monkeypatch: 
 
 
 @pytest.mark.parametrize("count", [3, IN_LINE_RECORDS_MAX + 1])
-def test_records_are_found_whose_producer_told_no_newest_time(tmp_path: Path, count: int) -> None:
+def test_records_are_found_whose_producer_set_no_max_timestamp(tmp_path: Path, count: int) -> None:
     """sarama did this for years. Kafka's LogValidator looks at every record."""
     timestamps = [FIRST_MS + number for number in range(count)]
-    untold = lying_batch([b""] * count, timestamps=timestamps, max_timestamp=-1)
+    without_max_timestamp = lying_batch([b""] * count, timestamps=timestamps, max_timestamp=-1)
 
     async def test(broker: OneBroker) -> None:
         for timestamp, offset in ((FIRST_MS, 0), (FIRST_MS + count - 1, count - 1), (FIRST_MS + count, None)):
             assert (await broker.replica_manager.list_offset(T, timestamp, None)).offset == offset
         assert (await broker.replica_manager.list_offset(T, MAX_TIMESTAMP, None)).offset == count - 1
 
-    run(tmp_path, test, untold)
+    run(tmp_path, test, without_max_timestamp)
 
 
-def test_records_are_as_old_as_they_are_whose_producer_told_no_newest_time(tmp_path: Path) -> None:
+def test_records_are_as_old_as_they_are_whose_producer_set_no_max_timestamp(tmp_path: Path) -> None:
     retention_ms = TopicConfig.resolve({}).retention_ms
     assert retention_ms is not None
     due_ms = FIRST_MS + retention_ms + 1

@@ -166,7 +166,7 @@ def test_rule_17_a_later_leader_has_a_batch_that_comes_too_early_come_again() ->
     simulated(test)
 
 
-def test_rule_17_what_is_the_first_to_come_again_is_told_that_something_is_missing() -> None:
+def test_rule_17_the_first_batch_to_be_retried_gets_the_error_for_a_gap() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         await cluster.brokers[1].kill()  # type: ignore[index]

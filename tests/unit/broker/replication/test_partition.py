@@ -88,10 +88,10 @@ def test_a_member_of_the_isr_whose_log_is_corrupt_is_given_up_though_it_takes_wh
     append_keyed(disk.log, (b"key", b"value"))
     partition = follower_of(disk, 1)
     partition.follow(image(leader=2, isr=(2, 1), epoch=1))
-    told: list[object] = []
-    partition.host.replica_failed = lambda replica, _: told.append(replica)  # type: ignore[method-assign]
+    reported: list[object] = []
+    partition.host.replica_failed = lambda replica, _: reported.append(replica)  # type: ignore[method-assign]
     partition.suspend(LogCorruptError(disk.log.topic_partition, "0.log", Offset(0), "a flipped bit"))
-    assert told == [partition]
+    assert reported == [partition]
     partition.apply_leader_response(response(partition, records=bytes(record_batch(base_offset=1, leader_epoch=1))))
     assert disk.log.log_end_offset == 2
     assert partition.failing  # the controllers are told, and told again, if this is true

@@ -65,7 +65,7 @@ def test_a_corrupt_replica_that_could_not_be_emptied_in_its_new_role_is_so_later
     simulated(test)
 
 
-def test_a_leader_whose_log_could_only_be_made_later_hears_who_asked_meanwhile() -> None:
+def test_a_leader_whose_log_could_only_be_made_later_serves_the_followers_that_asked_before() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         others = [cluster.brokers[BrokerId(number)] for number in (2, 3)]
         for other in others:
@@ -123,7 +123,7 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
     simulated(test)
 
 
-def test_a_log_that_cannot_be_made_is_told_of_once_however_long_no_controller_is_there() -> None:
+def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_is_there() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         found = manager(cluster, 1).partitions
         for _ in range(10):

@@ -138,7 +138,7 @@ def test_a_silent_replica_is_waited_for_until_the_time_is_up_or_it_is_fenced() -
     simulated(test)
 
 
-def test_who_waits_is_told_when_the_topic_or_the_leadership_goes() -> None:
+def test_waiters_are_notified_when_the_topic_or_the_leadership_goes() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic_with_records(cluster)
         cluster.cut(1, 3, break_streams=True)

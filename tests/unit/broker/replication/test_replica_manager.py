@@ -516,7 +516,7 @@ def test_max_bytes_holds_over_all_partitions_but_one_batch_always_comes() -> Non
     simulated(test)
 
 
-def test_kip_320_a_reader_is_told_where_its_history_leaves_the_log() -> None:
+def test_kip_320_a_reader_learns_where_its_history_leaves_the_log() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -577,7 +577,7 @@ def test_list_offsets() -> None:
     simulated(test)
 
 
-def test_rule_13_a_new_leader_tells_no_end_below_what_its_predecessor_told() -> None:
+def test_rule_13_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -743,7 +743,7 @@ def test_rule_6_a_minimum_raised_by_a_reassignment_holds_for_the_smaller_isr_tha
     simulated(test)
 
 
-def test_rule_8_who_stood_at_the_log_end_once_does_not_join_unheard() -> None:
+def test_rule_8_a_follower_that_was_at_the_log_end_does_not_join_without_a_fetch() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -811,7 +811,7 @@ def test_rule_4_a_replica_that_could_not_start_over_whole_has_its_high_watermark
 
 
 @pytest.mark.parametrize(("operation", "path_end"), [("open", "00000000000000000003.log"), ("sync_folder", "t-0")])
-def test_a_replica_that_could_not_start_over_does_so_when_there_is_room_again(operation: str, path_end: str) -> None:
+def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(operation: str, path_end: str) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")

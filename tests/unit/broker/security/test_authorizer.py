@@ -72,7 +72,7 @@ def test_a_denial_is_logged_once_in_a_while_and_a_look_for_what_there_is_never(
     assert caplog.messages == [line, line]
 
 
-def test_strangers_with_long_names_fill_no_memory() -> None:
+def test_unknown_users_with_long_names_fill_no_memory() -> None:
     authorizer = World(Authorization(True)).authorizer
     for number in range(10):
         assert not authorizer.allows(ANN, Operation.DESCRIBE, ResourceType.TOPIC, f"{number}" * 10_000)

@@ -31,7 +31,7 @@ def steps(state: LoginState, *api_keys: int, now_ms: int = 0) -> set[LoginStep]:
     return {state.step(key, now_ms) for key in api_keys}
 
 
-def test_a_stranger_may_ask_for_versions_once_and_must_then_log_in() -> None:
+def test_an_unauthenticated_client_may_ask_for_versions_once_and_must_then_log_in() -> None:
     state = new()
     assert steps(state, *OTHERS, AUTHENTICATE) == {LoginStep.CLOSE}
     assert state.step(HANDSHAKE, 0) is LoginStep.BEGIN
@@ -68,14 +68,14 @@ def test_after_the_login_everything_is_served() -> None:
 
 
 @pytest.mark.parametrize(
-    ("proof_ms", "setting_ms", "told_ms"),
+    ("proof_ms", "setting_ms", "expected_ms"),
     [(None, 0, 0), (None, 5000, 5000), (3000, 0, 3000), (3000, 5000, 3000), (9000, 5000, 5000), (0, 5000, 1)],
 )
-def test_the_smaller_of_two_lifetimes_counts(proof_ms: int | None, setting_ms: int, told_ms: int) -> None:
+def test_the_smaller_of_two_lifetimes_counts(proof_ms: int | None, setting_ms: int, expected_ms: int) -> None:
     state = exchanging(new(PLAIN=setting_ms, SCRAM=1))
-    assert state.finish(Login("ann", proof_ms), 100) == told_ms
-    assert state.step(PRODUCE, 99 + told_ms) is LoginStep.SERVE
-    assert state.step(PRODUCE, 100 + told_ms) is (LoginStep.EXPIRED if told_ms else LoginStep.SERVE)
+    assert state.finish(Login("ann", proof_ms), 100) == expected_ms
+    assert state.step(PRODUCE, 99 + expected_ms) is LoginStep.SERVE
+    assert state.step(PRODUCE, 100 + expected_ms) is (LoginStep.EXPIRED if expected_ms else LoginStep.SERVE)
 
 
 def test_who_has_a_lifetime_can_log_in_again_even_after_its_end() -> None:

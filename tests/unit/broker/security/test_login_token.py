@@ -23,13 +23,13 @@ def test_a_forged_token_does_not_tell_whether_its_user_exists() -> None:
     tokens = LoginTokens(lambda: image)
     real = base64.urlsafe_b64decode(tokens.issue("ann", 1000))
     assert tokens.check(base64.urlsafe_b64encode(real).decode(), 999).user == "ann"
-    told = set()
+    messages = set()
     for user in (b"ann", b"eve"):
         forged = bytes(32) + real[32:].removesuffix(b"ann") + user
         with pytest.raises(LoginError) as refused:
             tokens.check(base64.urlsafe_b64encode(forged).decode(), 999)
-        told.add(str(refused.value))
-    assert len(told) == 1
+        messages.add(str(refused.value))
+    assert len(messages) == 1
 
 
 def test_a_token_of_a_provider_is_good_only_where_the_provider_is_accepted() -> None:

@@ -51,7 +51,7 @@ def test_ports_that_the_system_chooses_stay_so() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "told"),
+    ("changed", "message"),
     [
         ({"num.workers": "101"}, "num.workers"),
         ({"node.id": "1000"}, "node.id must be below 1000"),
@@ -61,8 +61,8 @@ def test_ports_that_the_system_chooses_stay_so() -> None:
         ({"advertised.listeners": "KAFKA://h:30000,GRPC://h:30001"}, "but the advertised GRPC has 30001"),
     ],
 )
-def test_settings_without_room_for_workers_are_refused(changed: dict[str, str], told: str) -> None:
-    with pytest.raises(KafkaConfigurationError, match=told):
+def test_settings_without_ids_or_ports_for_workers_are_refused(changed: dict[str, str], message: str) -> None:
+    with pytest.raises(KafkaConfigurationError, match=message):
         BrokerConfig.from_properties(SETTINGS | changed)
 
 
@@ -97,14 +97,16 @@ def test_the_certificate_of_a_node_must_name_its_workers(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("level", "of_other", "told"),
+    ("level", "of_other", "message"),
     [(WORKERS_LEVEL - 1, KNOWS_WORKERS, "klamm features upgrade"), (WORKERS_LEVEL, 1, "or unregister broker 3")],
 )
-def test_no_worker_registers_with_nodes_that_would_take_it_for_a_machine(level: int, of_other: int, told: str) -> None:
+def test_no_worker_registers_with_nodes_that_would_take_it_for_a_machine(
+    level: int, of_other: int, message: str
+) -> None:
     cluster = cluster_of(2)
     cluster.register(3, metadata_version=of_other)
     image = replace(cluster.image, metadata_version=level)
-    with pytest.raises(WorkerError, match=told) as raised:
+    with pytest.raises(WorkerError, match=message) as raised:
         Workers([BrokerId(1002)], {}, lambda: None).let_register(image)
     assert raised.value.needs_a_human
     Workers([], {}, lambda: None).let_register(image)

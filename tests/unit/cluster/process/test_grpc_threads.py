@@ -29,10 +29,10 @@ def test_only_versions_that_were_tried_and_never_against_the_operator(
     assert environment.get(VARIABLE) == after
 
 
-def test_the_installed_version_knows_what_it_is_told() -> None:
-    told: dict[str, str] = {}
-    read_without_pool(told, grpc.__version__)
-    environment = {**os.environ, "GRPC_VERBOSITY": "ERROR", VARIABLE: ",".join(["no_such_one", *told.values()])}
+def test_the_installed_version_knows_the_experiments_that_are_set() -> None:
+    variables: dict[str, str] = {}
+    read_without_pool(variables, grpc.__version__)
+    environment = {**os.environ, "GRPC_VERBOSITY": "ERROR", VARIABLE: ",".join(["no_such_one", *variables.values()])}
     program = "import grpc; grpc.insecure_channel('127.0.0.1:1').close()"
     done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)
     assert "no_such_one" in done.stderr, "gRPC names the switches that it does not know"

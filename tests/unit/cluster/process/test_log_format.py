@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from klamm.cluster.process.log_format import LineFormatter, is_to_be_told
+from klamm.cluster.process.log_format import LineFormatter, should_log
 
 
 def line(message: str, *arguments: object, exc_info: object = None) -> str:
@@ -34,19 +34,19 @@ def test_a_traceback_stays_readable() -> None:
     assert "Traceback (most recent call last):\n" in text
 
 
-def test_an_answer_that_nobody_waits_for_is_news_and_no_error() -> None:
+def test_a_response_that_nobody_waits_for_is_logged_as_info() -> None:
     def of_grpc(error: Exception) -> logging.LogRecord:
         message = "ExecuteBatchError raised in core by servicer method [/klamm.v1.Broker/GetMetadata]"
         info = (type(error), error, None)
         return logging.LogRecord("grpc._cython.cygrpc", logging.ERROR, "x.py", 1, message, None, info)
 
     record = of_grpc(RuntimeError('Failed "execute_batch": (<SendMessageOperation>,)'))
-    assert is_to_be_told(record) == logging.getLogger().isEnabledFor(logging.INFO)
+    assert should_log(record) == logging.getLogger().isEnabledFor(logging.INFO)
     text = LineFormatter("broker-1").format(record)
     assert text.endswith("grpc_response_not_sent method=/klamm.v1.Broker/GetMetadata")
     assert " INFO " in text
     record = of_grpc(RuntimeError("Failed grpc_call_start_batch: 8"))
-    assert is_to_be_told(record)
+    assert should_log(record)
     assert " ERROR " in LineFormatter("broker-1").format(record)
 
 
@@ -57,9 +57,9 @@ def test_a_very_long_message_is_cut() -> None:
 
 
 @pytest.mark.parametrize("closed", [False, True])
-def test_who_started_a_node_need_not_hear_that_it_serves(closed: bool) -> None:
+def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
     """The output may go to a file on a full disk, which must not end the node."""
-    program = "from klamm.cluster.process.log_format import tell_starter; tell_starter('READY')"
+    program = "from klamm.cluster.process.log_format import report_to_starter; report_to_starter('READY')"
     with open("/dev/full", "wb") as full:
         command = [sys.executable, "-c", ("import os; os.close(1); " if closed else "") + program]
         assert subprocess.run(command, stdout=full, check=False, timeout=60).returncode == 0

@@ -58,7 +58,7 @@ def test_health_checks_follow_the_server() -> None:
     run(test)
 
 
-def test_who_watches_is_told_of_each_change() -> None:
+def test_a_watcher_gets_each_change() -> None:
     async def test(health: Health, address: str) -> None:
         async with grpc.aio.insecure_channel(address) as channel:
             stub = health_pb2_grpc.HealthStub(channel)

@@ -19,7 +19,7 @@ def question(name: str = "orders", principal: str = "User:ann") -> Question:
     return Question(principal, "10.0.0.1", Operation.READ, ResourceType.TOPIC, name)
 
 
-def test_a_stranger_who_asks_for_ever_new_names_gets_a_limited_number_of_lines(
+def test_a_client_that_asks_for_ever_new_names_gets_a_limited_number_of_lines(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(audit_trail, "LINES_MAX", 5)

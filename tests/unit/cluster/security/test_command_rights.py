@@ -106,9 +106,11 @@ def test_a_client_needs_the_right_that_the_command_asks_for(number: int) -> None
 
 def test_a_refusal_names_the_missing_right_but_no_topic() -> None:
     image = image_with(None, ResourceType.TOPIC, "")
-    told = [missing_right(pb.Command(principal="User:bob", **fields), image, ON) for fields, *_ in commands(image)]
-    assert "that takes Alter on the cluster" in {each.message.partition("; ")[2] for each in told if each is not None}
-    assert not any("orders" in each.message for each in told if each is not None)
+    refusals = [missing_right(pb.Command(principal="User:bob", **fields), image, ON) for fields, *_ in commands(image)]
+    assert "that takes Alter on the cluster" in {
+        each.message.partition("; ")[2] for each in refusals if each is not None
+    }
+    assert not any("orders" in each.message for each in refusals if each is not None)
 
 
 def test_each_command_from_outside_is_in_the_list() -> None:

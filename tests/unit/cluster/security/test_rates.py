@@ -17,7 +17,7 @@ def test_a_burst_is_measured_over_ten_seconds_and_followed_by_a_pause() -> None:
     assert rate.pause_ms(1_000, 5) == 5_000  # 50 % too much in ten seconds
 
 
-def test_who_pauses_as_long_as_told_uses_no_more_than_its_limit() -> None:
+def test_a_client_that_obeys_the_throttle_time_uses_no_more_than_its_limit() -> None:
     random, rate, now_ms, used = Random(1), SampledRate(), 0, 0
     while now_ms < 600_000:
         size = random.randrange(1, 5_000)

@@ -136,7 +136,7 @@ def test_kafkas_listeners(kafkas: str, own: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kafkas", "complaint"),
+    ("kafkas", "message"),
     [
         ("listeners=A://:1\nlistener.security.protocol.map=A:TLS", "'A:TLS' must have the form NAME:PROTOCOL"),
         ("listeners=PLAINTEXT://:9092\ninter.broker.listener.name=SSL", "inter.broker.listener.name: SSL uses SSL"),
@@ -150,10 +150,10 @@ def test_kafkas_listeners(kafkas: str, own: str) -> None:
         ("log.retention.hours=soon", "log.retention.hours=soon: must be a whole number"),
     ],
 )
-def test_what_cannot_be_followed_is_refused(kafkas: str, complaint: str) -> None:
+def test_what_cannot_be_followed_is_refused(kafkas: str, message: str) -> None:
     with pytest.raises(KafkaConfigurationError) as refused:
         from_kafka(parse_properties(kafkas), BROKER)
-    assert complaint in str(refused.value)
+    assert message in str(refused.value)
 
 
 @pytest.mark.parametrize("line", ["ssl.keystore.location=/k", "authorizer.class.name=A", "delete.topic.enable=false"])
@@ -235,14 +235,14 @@ def test_the_file_of_a_combined_node_works_after_one_round() -> None:
 
 
 @pytest.mark.parametrize("line", ["listeners=HTTP://:80", "controller.quorum.voters=c1:9093", "node.id=one"])
-def test_a_mistake_does_not_cause_complaints_about_what_depends_on_it(line: str) -> None:
+def test_a_mistake_does_not_cause_errors_about_what_depends_on_it(line: str) -> None:
     properties = parse_properties(OF_A_KAFKA_CLUSTER.replace("node.id=11", "node.id=1")) | parse_properties(line)
     with pytest.raises(KafkaConfigurationError) as refused:
         CombinedConfig.from_properties(properties)
     assert str(refused.value).startswith(line.partition("=")[0]) and "\n" not in str(refused.value)
 
 
-def test_everything_that_is_wrong_is_told_at_once() -> None:
+def test_everything_that_is_wrong_is_reported_at_once() -> None:
     with pytest.raises(KafkaConfigurationError) as refused:
         BrokerConfig.from_properties(
             {"ssl.engine.factory.class": "x", "socket.request.max.bytes": "many", "node.id": "1"}

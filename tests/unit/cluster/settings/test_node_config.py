@@ -48,15 +48,15 @@ def test_no_message_quotes_a_secret() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("node.id", "line 1: 'node.id' must have the form key=value"),
         ("a=1\n=2", "line 2 must have the form key=value"),
         ("a=1\na=2", "line 2: a is set twice"),
     ],
 )
-def test_a_malformed_line_is_named(text: str, complaint: str) -> None:
-    with pytest.raises(KafkaConfigurationError, match="^" + complaint.replace("(", r"\(")):
+def test_a_malformed_line_is_named(text: str, message: str) -> None:
+    with pytest.raises(KafkaConfigurationError, match="^" + message.replace("(", r"\(")):
         parse_properties(text)
 
 
@@ -69,7 +69,7 @@ def test_values_have_their_types_and_defaults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("properties", "complaint"),
+    ("properties", "message"),
     [
         ({"node.id": "1", "broker.rak": "a"}, "unknown key 'broker.rak'; did you mean 'broker.rack'?"),
         ({"node.id": "1", "zzz": "a"}, "unknown key 'zzz'; the known keys are: broker.rack, node.id"),
@@ -80,10 +80,10 @@ def test_values_have_their_types_and_defaults() -> None:
         ({"node.id": "1", "broker.rack": ""}, "broker.rack=: must not be empty"),
     ],
 )
-def test_a_wrong_value_is_named_with_what_is_wrong(properties: dict[str, str], complaint: str) -> None:
+def test_a_wrong_value_is_named_with_what_is_wrong(properties: dict[str, str], message: str) -> None:
     with pytest.raises(KafkaConfigurationError) as raised:
         DEFINITION.resolve(properties)
-    assert str(raised.value) == complaint
+    assert str(raised.value) == message
 
 
 def test_addresses() -> None:

@@ -76,7 +76,7 @@ def test_a_controller_does_so_too(name: str, response: str) -> None:
     assert response in refusal(CONTROLLER_DEFINITION, name)
 
 
-def test_all_keys_are_told_at_once_and_those_without_a_meaning_together() -> None:
+def test_all_keys_are_reported_at_once_and_those_without_a_meaning_together() -> None:
     names = ("early.start.listeners", "node.id", "zookeeper.connect", "log.dirz", "max.connections.per.ip.overrides")
     assert refusal(BROKER_DEFINITION, *names) == (
         "4 keys are not settings of a broker:\n"

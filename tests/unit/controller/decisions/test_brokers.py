@@ -377,7 +377,7 @@ def test_rule_26_controlled_shutdown_moves_leaderships_and_leaves_the_isr() -> N
     assert cluster.image.end_offset == offset
 
 
-def test_rule_26_who_leads_alone_leads_on_and_is_told_of_it() -> None:
+def test_rule_26_a_sole_leader_leads_on_and_is_informed() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1, 2]])
     cluster.create_topic("b", assignments=[[1]])

@@ -198,7 +198,7 @@ def test_unknown_partitions_and_kinds() -> None:
     assert response.error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_all_partitions_are_balanced_and_only_changes_are_told() -> None:
+def test_all_partitions_are_balanced_and_only_changes_are_reported() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1, 2], [2, 1], [1, 2]])
     cluster.fence(1)

@@ -176,9 +176,7 @@ def test_a_command_that_is_far_too_large_ends_as_soon_as_that_is_known(placed: l
     assert len(placed) <= 2
 
 
-def test_topics_for_which_the_cluster_has_no_room_are_not_placed(
-    placed: list[int], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_topics_over_the_partition_limit_are_not_placed(placed: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.controller.decisions.topics.PARTITIONS_TOTAL_MAX", 4)
     cluster = cluster_of(1)
     topics = [pb.CreatableTopic(name=f"t{n}", num_partitions=3, replication_factor=1) for n in range(4)]

@@ -45,34 +45,34 @@ class Servicer(ControllerServicer, RaftServicer, ReplicationServicer):
     """Has one method of each kind that nodes serve, and notes whose messages have arrived."""
 
     def __init__(self) -> None:
-        self.heard: list[int] = []
+        self.received: list[int] = []
 
     async def Submit(self, request: Command, context: Any) -> CommandResponse:
-        self.heard.append(request.register_broker.broker_id)
+        self.received.append(request.register_broker.broker_id)
         return CommandResponse()
 
     async def DescribeQuorum(self, request: DescribeQuorumRequest, context: Any) -> DescribeQuorumResponse:
         return DescribeQuorumResponse()
 
     async def FollowMetadata(self, request: FollowMetadataRequest, context: Any) -> AsyncIterator[MetadataBatch]:
-        self.heard.append(request.broker_id)
+        self.received.append(request.broker_id)
         yield MetadataBatch()
 
     async def BrokerSession(
         self, request_iterator: AsyncIterator[BrokerHeartbeat], context: Any
     ) -> AsyncIterator[BrokerHeartbeatResponse]:
         async for heartbeat in request_iterator:
-            self.heard.append(heartbeat.broker_id)
+            self.received.append(heartbeat.broker_id)
             yield BrokerHeartbeatResponse()
 
     async def Exchange(self, request_iterator: AsyncIterator[RaftMessage], context: Any) -> RaftStreamEnd:
         async for message in request_iterator:
-            self.heard.append(message.sender_id)
+            self.received.append(message.sender_id)
         return RaftStreamEnd()
 
     async def Replicate(self, request_iterator: object, context: Any) -> None:  # type: ignore[override]
         while (message := await context.read()) is not grpc.aio.EOF:
-            self.heard.append(message.broker_id)
+            self.received.append(message.broker_id)
             await context.write(ReplicaFetchResponse())
 
 
@@ -149,7 +149,7 @@ def test_a_certificate_is_good_for_its_own_node_only(tmp_path: Path) -> None:
         try:
             async with channels.controller_channel(address, Node(tmp_path, 2).network()) as channel:
                 assert await every_call(channel, 2) == ["OK"] * 4
-                assert servicer.heard == [2] * 4
+                assert servicer.received == [2] * 4
                 assert await every_call(channel, 3) == ["PERMISSION_DENIED"] * 4
                 raft: Any = RaftStub(channel)
                 with pytest.raises(grpc.aio.AioRpcError, match="only a controller of this cluster"):
@@ -158,16 +158,16 @@ def test_a_certificate_is_good_for_its_own_node_only(tmp_path: Path) -> None:
                 raft = RaftStub(channel)
                 with pytest.raises(grpc.aio.AioRpcError, match="the message is from controller 3"):
                     await raft.Exchange(one_of(RaftMessage(sender_id=3)))
-                assert servicer.heard == [2] * 4
+                assert servicer.received == [2] * 4
                 await raft.Exchange(one_of(RaftMessage(sender_id=2)))
-                assert servicer.heard == [2] * 5
+                assert servicer.received == [2] * 5
         finally:
             await server.stop(None)
 
     asyncio.run(main())
 
 
-def test_strangers_do_not_get_in(tmp_path: Path) -> None:
+def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
     """The first has no certificate, the second one of another authority, and the third one that has expired."""
 
     async def main() -> None:
@@ -193,14 +193,14 @@ def test_strangers_do_not_get_in(tmp_path: Path) -> None:
                 unread: Any = channel.stream_unary("/klamm.v1.Controller/Submit")()
                 async with asyncio.timeout(20):  # it must not wait for a request, which could be large
                     assert await unread.code() is grpc.StatusCode.PERMISSION_DENIED
-            assert not servicer.heard
+            assert not servicer.received
         finally:
             await server.stop(None)
 
     asyncio.run(main())
 
 
-def test_clients_leave_room_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Anybody with a certificate may ask for the health of a node. Such calls must not stay open."""
     monkeypatch.setattr(channels, "NODE_CALLS_MAX", 3)
 
@@ -241,9 +241,9 @@ def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: p
             await server.stop(None)
 
     asyncio.run(main())
-    told = [message for message in caplog.messages if message.startswith("tls_connection_failed address=localhost:")]
-    assert len(told) == 2  # one for each channel, however often it tries
-    assert "CERTIFICATE_VERIFY_FAILED" in told[1]
+    logged = [message for message in caplog.messages if message.startswith("tls_connection_failed address=localhost:")]
+    assert len(logged) == 2  # one for each channel, however often it tries
+    assert "CERTIFICATE_VERIFY_FAILED" in logged[1]
 
 
 def test_a_server_that_stops_during_a_handshake_casts_no_doubt_on_certificates() -> None:
@@ -252,7 +252,7 @@ def test_a_server_that_stops_during_a_handshake_casts_no_doubt_on_certificates()
 
 
 @pytest.mark.slow
-def test_a_broker_with_the_certificate_of_another_cluster_is_told_so(tmp_path: Path) -> None:
+def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(tmp_path: Path) -> None:
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())
         host, _, port = address.partition(":")

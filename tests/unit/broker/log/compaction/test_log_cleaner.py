@@ -218,7 +218,7 @@ def test_tombstones_go_when_delete_retention_has_passed_since_their_first_cleani
     assert [r.value for r in records(disk.log) if r.key == b"key"] == []
 
 
-def test_rule_17_a_retry_is_told_from_a_new_batch_after_cleaning_and_restart() -> None:
+def test_rule_17_a_retry_is_distinguished_from_a_new_batch_after_cleaning_and_restart() -> None:
     disk = CleanedDisk()
     for sequence in range(8):
         append_keyed(disk.log, (b"key", b"%d" % sequence), producer_id=5, sequence=sequence)

@@ -51,7 +51,7 @@ def test_a_swap_that_fails_in_its_last_step_marks_the_log_as_failed(skip: int) -
     assert table(again.log) == expected
 
 
-def test_a_tombstone_that_the_map_had_no_room_for_stays_for_its_own_time() -> None:
+def test_a_tombstone_that_the_map_had_no_space_for_stays_for_its_own_time() -> None:
     """The batch also holds a tombstone from an earlier cleaning, whose delete horizon must not apply to this one."""
     disk = CleanedDisk(config=replace(COMPACTED, delete_retention_ms=1_000))
     cleaner = disk.manager.cleaner
@@ -139,7 +139,7 @@ def test_a_log_that_cannot_be_looked_at_does_not_keep_the_others_dirty(
     assert not disk.log.cleaned_to
 
 
-def test_times_that_no_batch_has_room_for_keep_no_log_from_being_cleaned() -> None:
+def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
     disk = CleanedDisk()
     plain = keyed_batch([(b"a", b"1"), (b"b", b"2")])
     header = parse_header(plain)

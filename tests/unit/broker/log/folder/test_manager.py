@@ -99,10 +99,10 @@ def test_a_start_that_takes_long_tells_how_far_it_is(place: Place) -> None:
         clock.advance(6_000)
         return CONFIG
 
-    told: list[tuple[int, int]] = []
-    opened(place, log_config_of=slowly, on_progress=lambda loaded, count: told.append((loaded, count)))
-    assert told and told == sorted(told)
-    assert {count for _, count in told} == {4}
+    progress: list[tuple[int, int]] = []
+    opened(place, log_config_of=slowly, on_progress=lambda loaded, count: progress.append((loaded, count)))
+    assert progress and progress == sorted(progress)
+    assert {count for _, count in progress} == {4}
 
 
 @pytest.mark.parametrize(("blocks_per_log", "in_threads"), [(0, 0), (8, 70)])
@@ -465,7 +465,7 @@ def test_a_deleted_log_is_renamed_and_removed_later(place: Place) -> None:
     asyncio.run(main())
 
 
-def test_a_deletion_that_finds_no_room_changes_nothing_and_can_be_tried_again(place: Place) -> None:
+def test_a_deletion_that_finds_no_space_changes_nothing_and_can_be_tried_again(place: Place) -> None:
     """The folder gets a longer name first, for which a full disk may have no space."""
     disk, _ = place
     manager = filled(place)
@@ -479,7 +479,7 @@ def test_a_deletion_that_finds_no_room_changes_nothing_and_can_be_tried_again(pl
     assert not manager.logs and log.closed and disk.open_count == 1  # the lock
 
 
-def test_a_deletion_that_found_no_room_is_made_up_for_unless_the_replica_comes_back(place: Place) -> None:
+def test_a_deletion_that_found_no_space_is_made_up_for_unless_the_replica_comes_back(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     other = manager.create("other", TOPIC_ID, 1, CONFIG)
@@ -496,7 +496,7 @@ def test_a_deletion_that_found_no_room_is_made_up_for_unless_the_replica_comes_b
     assert [path for path in disk.folders if path.startswith("/data/t-0") and path.endswith("-delete")]
 
 
-def test_a_deletion_that_found_no_room_is_made_up_for_when_the_name_is_taken(place: Place) -> None:
+def test_a_deletion_that_found_no_space_is_made_up_for_when_the_name_is_taken(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     disk.fail_next("replace", errno.ENOSPC, path_end="/t-0")

@@ -239,7 +239,7 @@ def test_rule_19_a_marker_that_cannot_be_removed_is_made_to_vouch_for_nothing() 
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_a_marker_that_can_be_neither_removed_nor_overwritten_is_told_of(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_marker_that_can_be_neither_removed_nor_overwritten_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     for operation in ("remove", "open"):

@@ -246,10 +246,10 @@ def test_a_pool_keeps_what_was_opened_last() -> None:
     holders = [Holder() for _ in range(20)]
     for holder in holders:
         pool.opened(holder)
-    assert pool.make_room()
+    assert pool.free_descriptors()
     assert [holder.is_open for holder in holders] == [False] * 10 + [True] * 10
-    assert pool.make_room()
-    assert not pool.make_room()
+    assert pool.free_descriptors()
+    assert not pool.free_descriptors()
     assert pool.open_count == 8
 
 

@@ -78,7 +78,7 @@ def test_rule_12_truncates_to_the_nearer_end_of_a_shared_epoch() -> None:
     assert decide(EPOCH, log([(1, 0), (3, 20), (4, 25)], 40), response(40, diverging=(3, 30))) == TruncateTo(Offset(25))
 
 
-def test_rule_12_without_the_epoch_told_it_truncates_to_its_largest_smaller_one_and_asks_again() -> None:
+def test_rule_12_without_the_reported_epoch_it_truncates_to_its_largest_smaller_one_and_asks_again() -> None:
     # KIP-279: the leader has epoch 3, the follower 2 and 4. They agree at most on the follower's epoch 2.
     assert decide(EPOCH, log([(2, 0), (4, 25)], 40), response(40, diverging=(3, 38))) == TruncateTo(Offset(25))
 

@@ -92,7 +92,7 @@ def test_rule_5_high_watermark_is_the_smallest_log_end_of_the_isr() -> None:
     assert advanced(leader.fetched(3, 110)) == [110]
 
 
-def test_rule_5_a_follower_not_heard_from_in_this_epoch_holds_the_high_watermark() -> None:
+def test_rule_5_a_follower_that_has_not_fetched_in_this_epoch_holds_the_high_watermark() -> None:
     leader = Leader(end=120, committed=100)
     assert advanced(leader.fetched(2, 120)) == []
     assert advanced(leader.fetched(3, 120)) == [120]

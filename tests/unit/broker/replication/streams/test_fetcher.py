@@ -110,11 +110,11 @@ def test_a_stream_of_nothing_begins_with_its_credit() -> None:
 def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:
     class Leaders(LostLeaders):
         def lost(self, broker_id: BrokerId) -> None:
-            news.append(f"lost {broker_id}")
-            told.set()
+            events.append(f"lost {broker_id}")
+            notified.set()
 
         def reached(self, broker_id: BrokerId) -> None:
-            news.append(f"reached {broker_id}")
+            events.append(f"reached {broker_id}")
 
     class Breaking(Stream):
         async def read(self) -> ReplicaFetchResponse:
@@ -124,10 +124,10 @@ def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:
         fetcher = fetcher_of(Breaking(), Leaders(FakeClock()))
         fetcher.start()
         async with asyncio.timeout(SECONDS_MAX):
-            await told.wait()
+            await notified.wait()
         await fetcher.stop()
 
-    news: list[str] = []
-    told = asyncio.Event()
+    events: list[str] = []
+    notified = asyncio.Event()
     asyncio.run(main())
-    assert news == ["reached 1", "lost 1"]
+    assert events == ["reached 1", "lost 1"]

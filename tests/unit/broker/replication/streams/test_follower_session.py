@@ -23,18 +23,18 @@ def test_rule_11_a_round_is_sent_back_to_the_leader_of_that_epoch_alone() -> Non
         [position] = session.request(BrokerEpoch(7), [partition.key]).positions
         return position.confirmed_round
 
-    def told(number: int, leader_epoch: int) -> None:
+    def receive_round(number: int, leader_epoch: int) -> None:
         data = response(partition)
         data.leader_epoch, data.confirm_round = leader_epoch, number
         data.topic_id, data.partition = partition.key
         session.receive(ReplicaFetchResponse(partitions=[data]))
 
     assert sent_back() == 0
-    told(3, 1)
+    receive_round(3, 1)
     assert sent_back() == 3
-    told(0, 1)
+    receive_round(0, 1)
     assert sent_back() == 3
-    told(5, 2)
+    receive_round(5, 2)
     assert sent_back() == 3, "of an epoch that it does not know"
     assert partition.follow(image(leader=2, isr=(2,), epoch=2))
     assert sent_back() == 0

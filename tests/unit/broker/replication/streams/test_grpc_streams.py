@@ -21,7 +21,7 @@ from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.streams.leader_session import AHEAD_POSITIONS_MAX
 from klamm.broker.replication.streams.service import ReplicationServicer, _OpenStream
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.log_format import is_to_be_told
+from klamm.cluster.process.log_format import should_log
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
@@ -163,12 +163,12 @@ def test_records_cross_break_and_change_direction(tmp_path: Path, caplog: pytest
         for node in nodes:
             await node.stop()
 
-    caplog.handler.addFilter(is_to_be_told)  # as in the log of a node: gRPC reports every call whose client has gone
+    caplog.handler.addFilter(should_log)  # as in the log of a node: gRPC reports every call whose client has gone
     try:
         with caplog.at_level(logging.ERROR):
             asyncio.run(main())
     finally:
-        caplog.handler.removeFilter(is_to_be_told)
+        caplog.handler.removeFilter(should_log)
     assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
@@ -183,11 +183,11 @@ def test_an_epoch_that_nobody_was_given_displaces_no_follower(tmp_path: Path) ->
             await node.on(image)
         assert await produce(nodes[0], 0) is ErrorCode.NONE
         async with grpc.aio.insecure_channel(f"127.0.0.1:{nodes[0].port}") as channel:
-            stranger = ReplicationStub(channel).Replicate()
-            await stranger.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2**40, credit_bytes=1))
+            impostor = ReplicationStub(channel).Replicate()
+            await impostor.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2**40, credit_bytes=1))
             for _ in range(10):  # with acks=all, by the real follower
                 assert await produce(nodes[0], 0) is ErrorCode.NONE
-            stranger.cancel()
+            impostor.cancel()
         for node in nodes:
             await node.stop()
 

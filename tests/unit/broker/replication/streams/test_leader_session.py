@@ -76,7 +76,7 @@ class Host:
     def flush_first(self, partition: Partition) -> None: ...
 
 
-class Room:
+class SessionFixture:
     """Partitions that broker 1 leads in epoch 5, and a stream from broker 2."""
 
     def __init__(self, partitions: int = 1) -> None:
@@ -160,140 +160,140 @@ def at(
 
 
 def test_an_armed_partition_is_answered_once_and_at_once() -> None:
-    room = Room()
-    room.arm(at(0))
-    assert (room.responses(), room.woken) == ([], 0)
-    room.append()
-    room.append()
-    assert room.woken == 1
-    [data] = room.responses()
+    fixture = SessionFixture()
+    fixture.arm(at(0))
+    assert (fixture.responses(), fixture.woken) == ([], 0)
+    fixture.append()
+    fixture.append()
+    assert fixture.woken == 1
+    [data] = fixture.responses()
     assert (data.fetch_offset, data.leader_epoch, len(data.records) > 100) == (0, 5, True)
-    room.append()
-    assert room.responses() == []
-    assert room.session.armed_count == 0
+    fixture.append()
+    assert fixture.responses() == []
+    assert fixture.session.armed_count == 0
 
 
 def test_rule_11_an_older_epoch_is_refused_and_a_newer_one_waits_for_metadata() -> None:
-    room = Room()
-    room.append()
-    room.arm(at(0, epoch=4))
-    assert [data.error_code for data in room.responses()] == [ErrorCode.FENCED_LEADER_EPOCH]
-    room.arm(at(0, epoch=6))
-    assert room.responses() == []
-    room.session.metadata_changed()
-    assert room.responses() == []
-    room.lead(room.partitions[TOPIC_ID.bytes, 0], 6)
-    room.session.metadata_changed()
-    [data] = room.responses()
+    fixture = SessionFixture()
+    fixture.append()
+    fixture.arm(at(0, epoch=4))
+    assert [data.error_code for data in fixture.responses()] == [ErrorCode.FENCED_LEADER_EPOCH]
+    fixture.arm(at(0, epoch=6))
+    assert fixture.responses() == []
+    fixture.session.metadata_changed()
+    assert fixture.responses() == []
+    fixture.lead(fixture.partitions[TOPIC_ID.bytes, 0], 6)
+    fixture.session.metadata_changed()
+    [data] = fixture.responses()
     assert (data.error_code, data.leader_epoch, bool(data.records)) == (0, 6, True)
 
 
 def test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound() -> None:
-    room = Room()
-    room.append()
+    fixture = SessionFixture()
+    fixture.append()
     numbers = range(1, AHEAD_POSITIONS_MAX + 1)
     unknown = ReplicaFetchRequest(positions=[at(0, number) for number in numbers])
-    assert room.session.accepts(unknown)
-    room.session.receive(unknown)
-    assert room.session.accepts(ReplicaFetchRequest(positions=[at(0)]))
-    assert not room.session.accepts(unknown)
-    room.session.receive(
+    assert fixture.session.accepts(unknown)
+    fixture.session.receive(unknown)
+    assert fixture.session.accepts(ReplicaFetchRequest(positions=[at(0)]))
+    assert not fixture.session.accepts(unknown)
+    fixture.session.receive(
         ReplicaFetchRequest(
             positions=[ReplicaPosition(topic_id=TOPIC_ID.bytes, partition=number, remove=True) for number in numbers]
         )
     )
-    assert room.session.accepts(unknown)
+    assert fixture.session.accepts(unknown)
 
 
 def test_a_partition_not_known_yet_waits_for_metadata() -> None:
-    room = Room()
-    room.arm(at(0, 7))
-    assert room.responses() == []
-    partition = room.make(7)
-    room.partitions[partition.key] = partition
-    room.append(7)
-    room.session.metadata_changed()
-    assert [bool(data.records) for data in room.responses()] == [True]
+    fixture = SessionFixture()
+    fixture.arm(at(0, 7))
+    assert fixture.responses() == []
+    partition = fixture.make(7)
+    fixture.partitions[partition.key] = partition
+    fixture.append(7)
+    fixture.session.metadata_changed()
+    assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
-def test_rule_12_a_diverging_position_is_told_so_and_does_not_count() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
-    room.append()
-    room.append()
-    room.arm(at(9, last_epoch=3))
-    [data] = room.responses()
+def test_rule_12_a_diverging_position_gets_the_divergence_and_does_not_count() -> None:
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
+    fixture.append()
+    fixture.append()
+    fixture.arm(at(9, last_epoch=3))
+    [data] = fixture.responses()
     assert data.HasField("diverging_epoch") and not data.records
-    room.arm(at(9, last_epoch=5))
-    [data] = room.responses()
+    fixture.arm(at(9, last_epoch=5))
+    [data] = fixture.responses()
     assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) == (5, 2)
     assert partition.leader is not None
     assert partition.leader.state.followers[BrokerId(2)].log_end_offset == -1
 
 
 def test_out_of_range() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     for _ in range(5):
-        room.append()
+        fixture.append()
     partition.log.advance_log_start_to(Offset(3))
-    room.arm(at(1, last_epoch=5))
-    [data] = room.responses()
+    fixture.arm(at(1, last_epoch=5))
+    [data] = fixture.responses()
     assert (data.error_code, data.log_start_offset) == (ErrorCode.OFFSET_OUT_OF_RANGE, 3)
 
 
 def test_a_high_watermark_waits_for_records_to_ride_on() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
-    room.append()
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
+    fixture.append()
     assert partition.leader is not None
     partition.leader.follower_fetched(BrokerId(3), BrokerEpoch(3), Offset(1), 1_000)
-    room.arm(at(1, last_epoch=5))  # this moves the high watermark
-    assert (partition.high_watermark, room.later, room.responses()) == (1, [HIGH_WATERMARK_DELAY_MS], [])
-    room.session.release_lazy()
-    [data] = room.responses()
+    fixture.arm(at(1, last_epoch=5))  # this moves the high watermark
+    assert (partition.high_watermark, fixture.later, fixture.responses()) == (1, [HIGH_WATERMARK_DELAY_MS], [])
+    fixture.session.release_lazy()
+    [data] = fixture.responses()
     assert (data.high_watermark, data.records) == (1, b"")
-    room.arm(at(1, last_epoch=5, high_watermark=1))
-    assert (len(room.later), room.responses()) == (1, [])
+    fixture.arm(at(1, last_epoch=5, high_watermark=1))
+    assert (len(fixture.later), fixture.responses()) == (1, [])
 
 
 def test_a_log_start_is_sent_sooner_because_deletions_wait_for_it() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
-    room.append()
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
+    fixture.append()
     assert partition.leader is not None
     partition.leader.follower_fetched(BrokerId(3), BrokerEpoch(3), Offset(1), 1_000)
-    room.arm(at(1, last_epoch=5))
+    fixture.arm(at(1, last_epoch=5))
     partition.leader.advance_log_start_to(Offset(1))
-    assert (room.later, room.responses()) == ([HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS], [])
-    room.session.release_lazy()
-    assert [(data.high_watermark, data.log_start_offset) for data in room.responses()] == [(1, 1)]
+    assert (fixture.later, fixture.responses()) == ([HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS], [])
+    fixture.session.release_lazy()
+    assert [(data.high_watermark, data.log_start_offset) for data in fixture.responses()] == [(1, 1)]
 
 
 def test_credit_bounds_what_is_under_way() -> None:
-    room = Room(partitions=40)
+    fixture = SessionFixture(partitions=40)
     for number in range(40):
-        room.append(number, size=100_000)
-    room.arm(*(at(0, number) for number in range(40)), credit=1_500_000)
+        fixture.append(number, size=100_000)
+    fixture.arm(*(at(0, number) for number in range(40)), credit=1_500_000)
     sent = 0
-    while data := room.responses():
+    while data := fixture.responses():
         size = sum(len(each.records) for each in data)
         assert size <= RESPONSE_BYTES_MAX + 100_200
         sent += size
     assert 1_500_000 <= sent <= 1_500_000 + 100_200
-    room.arm(credit=300_000)
-    assert len(room.responses()) >= 2
+    fixture.arm(credit=300_000)
+    assert len(fixture.responses()) >= 2
 
 
 def test_a_message_is_about_so_many_partitions_and_no_more() -> None:
     """Thousands of partitions may have news at once. Writing or reading one message about all of them would block."""
     count = 2 * RESPONSE_PARTITIONS_MAX + 1
-    room = Room(partitions=count)
+    fixture = SessionFixture(partitions=count)
     for number in range(count):
-        room.append(number)
-    room.arm(*(at(0, number) for number in range(count)))
+        fixture.append(number)
+    fixture.arm(*(at(0, number) for number in range(count)))
     sizes, seen = [], set()
-    while data := room.responses():
+    while data := fixture.responses():
         sizes.append(len(data))
         seen |= {each.partition for each in data}
     assert sizes == [RESPONSE_PARTITIONS_MAX, RESPONSE_PARTITIONS_MAX, 1]
@@ -301,98 +301,98 @@ def test_a_message_is_about_so_many_partitions_and_no_more() -> None:
 
 
 def test_what_is_appended_before_the_answer_to_a_small_message_goes_out_together() -> None:
-    room = Room(partitions=3)
-    room.arm(*(at(0, number) for number in range(3)))
-    room.append(0)
-    assert [data.partition for data in room.responses()] == [0]
+    fixture = SessionFixture(partitions=3)
+    fixture.arm(*(at(0, number) for number in range(3)))
+    fixture.append(0)
+    assert [data.partition for data in fixture.responses()] == [0]
     for number in (1, 2):
-        room.append(number)
-        assert room.responses() == []
-    room.arm(at(1, 0, last_epoch=5))
-    assert {data.partition for data in room.responses()} == {1, 2}
+        fixture.append(number)
+        assert fixture.responses() == []
+    fixture.arm(at(1, 0, last_epoch=5))
+    assert {data.partition for data in fixture.responses()} == {1, 2}
 
 
 def test_a_follower_that_does_not_answer_for_one_partition_soon_gets_the_others() -> None:
-    room = Room(partitions=2)
-    room.arm(at(0, 0), at(0, 1))
-    room.append(0)
-    room.responses()
-    room.append(1)
-    assert room.responses() == []
-    assert room.later == [RESPONSE_MS_MAX]
-    room.host.clock.now_ms += RESPONSE_MS_MAX
-    woken = room.woken
-    room.session.time_passed()
-    assert room.woken == woken + 1
-    assert [data.partition for data in room.responses()] == [1]
+    fixture = SessionFixture(partitions=2)
+    fixture.arm(at(0, 0), at(0, 1))
+    fixture.append(0)
+    fixture.responses()
+    fixture.append(1)
+    assert fixture.responses() == []
+    assert fixture.later == [RESPONSE_MS_MAX]
+    fixture.host.clock.now_ms += RESPONSE_MS_MAX
+    woken = fixture.woken
+    fixture.session.time_passed()
+    assert fixture.woken == woken + 1
+    assert [data.partition for data in fixture.responses()] == [1]
 
 
 def test_large_messages_do_not_wait_for_answers() -> None:
-    room = Room(partitions=2)
-    room.arm(at(0, 0), at(0, 1))
+    fixture = SessionFixture(partitions=2)
+    fixture.arm(at(0, 0), at(0, 1))
     for number in (0, 1):
-        room.append(number, size=SMALL_BYTES)
-        assert [data.partition for data in room.responses()] == [number]
+        fixture.append(number, size=SMALL_BYTES)
+        assert [data.partition for data in fixture.responses()] == [number]
 
 
 def test_a_high_watermark_is_not_sent_early_because_somebody_else_is_woken() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
-    room.append()
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
+    fixture.append()
     assert partition.leader is not None
     partition.leader.follower_fetched(BrokerId(3), BrokerEpoch(3), Offset(1), 1_000)
-    room.arm(at(1, last_epoch=5))
-    room.host.clock.now_ms += HIGH_WATERMARK_DELAY_MS - 1
-    room.session.time_passed()
-    assert (room.responses(), room.later) == ([], [HIGH_WATERMARK_DELAY_MS, 1])
-    room.host.clock.now_ms += 1
-    room.session.time_passed()
-    assert [data.high_watermark for data in room.responses()] == [1]
+    fixture.arm(at(1, last_epoch=5))
+    fixture.host.clock.now_ms += HIGH_WATERMARK_DELAY_MS - 1
+    fixture.session.time_passed()
+    assert (fixture.responses(), fixture.later) == ([], [HIGH_WATERMARK_DELAY_MS, 1])
+    fixture.host.clock.now_ms += 1
+    fixture.session.time_passed()
+    assert [data.high_watermark for data in fixture.responses()] == [1]
 
 
 def test_a_slow_partition_does_not_hold_up_its_neighbour() -> None:
-    room = Room(partitions=2)
-    room.append(1)
-    room.disk.fail_next("pread", 5, path_end="t-0/00000000000000000000.log")
-    room.append(0)
-    room.arm(at(0, 0), at(0, 1))
-    found = {data.partition: data for data in room.responses()}
+    fixture = SessionFixture(partitions=2)
+    fixture.append(1)
+    fixture.disk.fail_next("pread", 5, path_end="t-0/00000000000000000000.log")
+    fixture.append(0)
+    fixture.arm(at(0, 0), at(0, 1))
+    found = {data.partition: data for data in fixture.responses()}
     assert found[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
     assert found[1].records
-    assert room.host.asked == ["failed"]
+    assert fixture.host.asked == ["failed"]
 
 
-def test_lost_leadership_is_told_to_who_is_armed() -> None:
-    room = Room()
-    room.arm(at(0))
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+def test_lost_leadership_wakes_armed_streams() -> None:
+    fixture = SessionFixture()
+    fixture.arm(at(0))
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    assert [data.error_code for data in room.responses()] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
-    room.arm(at(0))
-    del room.partitions[partition.key]
-    assert [data.error_code for data in room.responses()] == [ErrorCode.UNKNOWN_TOPIC_ID]
+    assert [data.error_code for data in fixture.responses()] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+    fixture.arm(at(0))
+    del fixture.partitions[partition.key]
+    assert [data.error_code for data in fixture.responses()] == [ErrorCode.UNKNOWN_TOPIC_ID]
 
 
 def test_a_closed_stream_is_forgotten() -> None:
-    room = Room()
-    room.arm(at(0))
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+    fixture = SessionFixture()
+    fixture.arm(at(0))
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     assert partition.leader is not None and len(partition.leader.armed) == 1
-    room.session.close()
+    fixture.session.close()
     assert not partition.leader.armed
-    room.arm(at(0))
-    room.arm(ReplicaPosition(topic_id=TOPIC_ID.bytes, partition=0, remove=True))
+    fixture.arm(at(0))
+    fixture.arm(ReplicaPosition(topic_id=TOPIC_ID.bytes, partition=0, remove=True))
     assert not partition.leader.armed
 
 
 def test_a_replica_that_is_not_assigned_yet_waits_for_metadata() -> None:
-    room = Room()
-    room.append()
+    fixture = SessionFixture()
+    fixture.append()
     other = LeaderSession(
         BrokerId(9),
         BrokerEpoch(9),
-        partitions=room.partitions,
-        clock=room.host.clock,
+        partitions=fixture.partitions,
+        clock=fixture.host.clock,
         wake=lambda: None,
         wake_later=lambda _: None,
     )
@@ -401,57 +401,57 @@ def test_a_replica_that_is_not_assigned_yet_waits_for_metadata() -> None:
 
 
 def test_a_round_goes_out_at_once_and_only_a_position_that_was_sent_after_it_ends_it() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     assert partition.leader is not None
-    told: list[bool] = []
-    room.arm(at(0))
-    partition.leader.confirm(told.append)
-    assert room.woken == 1
-    [data] = room.responses()
+    confirmed: list[bool] = []
+    fixture.arm(at(0))
+    partition.leader.confirm(confirmed.append)
+    assert fixture.woken == 1
+    [data] = fixture.responses()
     assert (data.confirm_round, data.error_code, data.records) == (1, 0, b"")
-    room.arm(at(0))  # sent before the answer arrived: it may have been in flight for long
-    assert (room.responses(), told) == ([], []), "it was told already"
+    fixture.arm(at(0))  # sent before the answer arrived: it may have been in flight for long
+    assert (fixture.responses(), confirmed) == ([], []), "it was told already"
     partition.leader.ticked(1_500)
-    assert [data.confirm_round for data in room.responses()] == [1], "it may have passed over it"
-    room.arm(at(0, confirmed=1))
-    assert (room.responses(), told) == ([], []), "broker 3 is in sync, too"
+    assert [data.confirm_round for data in fixture.responses()] == [1], "it may have passed over it"
+    fixture.arm(at(0, confirmed=1))
+    assert (fixture.responses(), confirmed) == ([], []), "broker 3 is in sync, too"
     partition.leader.confirmed(BrokerId(3), 1)
-    assert told == [True]
-    room.append()
-    [data] = room.responses()
+    assert confirmed == [True]
+    fixture.append()
+    [data] = fixture.responses()
     assert data.confirm_round == 0
 
 
 def test_rounds_that_come_while_one_is_on_its_way_end_with_the_next_answer() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     assert partition.leader is not None
-    told: list[str] = []
-    room.arm(at(0))
-    partition.leader.confirm(lambda _: told.append("first"))
-    assert [data.confirm_round for data in room.responses()] == [1]
-    partition.leader.confirm(lambda _: told.append("second"))
-    partition.leader.confirm(lambda _: told.append("third"))
-    assert room.responses() == []
+    confirmed: list[str] = []
+    fixture.arm(at(0))
+    partition.leader.confirm(lambda _: confirmed.append("first"))
+    assert [data.confirm_round for data in fixture.responses()] == [1]
+    partition.leader.confirm(lambda _: confirmed.append("second"))
+    partition.leader.confirm(lambda _: confirmed.append("third"))
+    assert fixture.responses() == []
     partition.leader.confirmed(BrokerId(3), 3)
-    room.arm(at(0, confirmed=1))
-    assert told == ["first"]
-    assert [data.confirm_round for data in room.responses()] == [3]
-    room.arm(at(0, confirmed=3))
-    assert told == ["first", "second", "third"]
+    fixture.arm(at(0, confirmed=1))
+    assert confirmed == ["first"]
+    assert [data.confirm_round for data in fixture.responses()] == [3]
+    fixture.arm(at(0, confirmed=3))
+    assert confirmed == ["first", "second", "third"]
 
 
 def test_a_position_of_another_epoch_ends_no_round() -> None:
-    room = Room()
-    partition = room.partitions[TOPIC_ID.bytes, 0]
+    fixture = SessionFixture()
+    partition = fixture.partitions[TOPIC_ID.bytes, 0]
     assert partition.leader is not None
-    told: list[bool] = []
+    confirmed: list[bool] = []
     partition.leader.confirmed(BrokerId(3), 7)  # never asked
-    partition.leader.confirm(told.append)
+    partition.leader.confirm(confirmed.append)
     partition.leader.confirmed(BrokerId(3), 1)
-    room.arm(at(0, epoch=4, confirmed=1))
-    room.arm(at(0, epoch=6, confirmed=1))
-    assert told == []
-    room.lead(partition, 6)
-    assert told == [False]
+    fixture.arm(at(0, epoch=4, confirmed=1))
+    fixture.arm(at(0, epoch=6, confirmed=1))
+    assert confirmed == []
+    fixture.lead(partition, 6)
+    assert confirmed == [False]

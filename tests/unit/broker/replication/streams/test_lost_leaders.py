@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
-from klamm.broker.replication.streams.lost_leaders import ELECTION_MS_MAX, NEWS_MS_MAX, LostLeaders
+from klamm.broker.replication.streams.lost_leaders import DETECTION_MS_MAX, ELECTION_MS_MAX, LostLeaders
 from klamm.proto.identifiers import BrokerId
 
 ONE, TWO = BrokerId(1), BrokerId(2)
@@ -20,12 +20,12 @@ class Client:
         self.leaders = LostLeaders(self.clock)
         self.leader = ONE
 
-    async def waits(self, *, expects_news: bool = False) -> int:
+    async def waits(self, *, expects_crash: bool = False) -> int:
         """How many ms the request waits."""
         began_ms = self.clock.monotonic_ms()
-        if expects_news:
-            await self.leaders.hear()
-        while await self.leaders.news_of(self.leader):
+        if expects_crash:
+            await self.leaders.wait_for_detection()
+        while await self.leaders.wait_for_successor(self.leader):
             pass
         return self.clock.monotonic_ms() - began_ms
 
@@ -51,7 +51,7 @@ def test_no_request_waits_for_what_does_not_concern_it() -> None:
     async def main(loop: VirtualLoop) -> None:
         client = Client(loop)
         client.leaders.lost(TWO)
-        assert await client.waits(expects_news=True) == 0
+        assert await client.waits(expects_crash=True) == 0
 
     run_virtual(main)
 
@@ -79,12 +79,12 @@ def test_a_leader_that_can_be_reached_again_needs_no_successor() -> None:
     run_virtual(main)
 
 
-def test_a_client_may_ask_before_the_news_arrives() -> None:
+def test_a_client_may_ask_before_the_crash_is_detected() -> None:
     async def main(loop: VirtualLoop) -> None:
         client = Client(loop)
-        assert await client.waits(expects_news=True) == NEWS_MS_MAX  # it was another reason
-        request = asyncio.create_task(client.waits(expects_news=True))
-        await asyncio.sleep(NEWS_MS_MAX / 4000)
+        assert await client.waits(expects_crash=True) == DETECTION_MS_MAX  # it was another reason
+        request = asyncio.create_task(client.waits(expects_crash=True))
+        await asyncio.sleep(DETECTION_MS_MAX / 4000)
         client.leaders.lost(ONE)
         await asyncio.sleep(0.5)
         client.leader = TWO

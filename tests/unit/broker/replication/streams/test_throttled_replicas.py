@@ -14,13 +14,13 @@ from klamm.cluster.image import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse, ReplicaPosition
-from unit.broker.replication.streams.test_leader_session import TOPIC_ID, Room, at
+from unit.broker.replication.streams.test_leader_session import TOPIC_ID, SessionFixture, at
 from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 EPOCH = 6
 
 
-class ThrottledRoom(Room):
+class ThrottledSessionFixture(SessionFixture):
     """Broker 2 follows partitions of broker 1. Only the first is throttled, and broker 2 is in sync in none."""
 
     def __init__(self, partitions: int = 2, replicas: str = "0:1,1:9") -> None:
@@ -60,114 +60,114 @@ class ThrottledRoom(Room):
         self.session.time_passed()
 
 
-def first(room: Room) -> Partition:
-    return room.partitions[TOPIC_ID.bytes, 0]
+def first(fixture: SessionFixture) -> Partition:
+    return fixture.partitions[TOPIC_ID.bytes, 0]
 
 
 def test_a_throttled_position_rests_until_the_rate_allows_it_and_others_go_on() -> None:
-    room = ThrottledRoom()
-    room.exceed()
-    room.append(0)
-    room.append(1)
-    room.arm(at(0, 0, epoch=EPOCH), at(0, 1, epoch=EPOCH))
-    assert [data.partition for data in room.responses()] == [1]
-    assert room.later[0] == REST_MS_MAX
-    room.pass_time(REST_MS_MAX)
-    assert room.responses() == []
-    room.pass_time(100_000)
-    [data] = room.responses()
+    fixture = ThrottledSessionFixture()
+    fixture.exceed()
+    fixture.append(0)
+    fixture.append(1)
+    fixture.arm(at(0, 0, epoch=EPOCH), at(0, 1, epoch=EPOCH))
+    assert [data.partition for data in fixture.responses()] == [1]
+    assert fixture.later[0] == REST_MS_MAX
+    fixture.pass_time(REST_MS_MAX)
+    assert fixture.responses() == []
+    fixture.pass_time(100_000)
+    [data] = fixture.responses()
     assert (data.partition, bool(data.records)) == (0, True)
 
 
 def test_what_was_sent_counts_and_the_next_message_waits_for_it() -> None:
-    room = ThrottledRoom(1)
+    fixture = ThrottledSessionFixture(1)
     for _ in range(3):
-        room.append(size=5_000)
-    room.arm(at(0, epoch=EPOCH))
-    [data] = room.responses()
+        fixture.append(size=5_000)
+    fixture.arm(at(0, epoch=EPOCH))
+    [data] = fixture.responses()
     assert 5_000 < len(data.records) < 6_000, "no more than the rate, but at least one batch"
-    room.arm(at(1, epoch=EPOCH, last_epoch=EPOCH))
-    assert room.responses() == []
-    room.pass_time(6_000)
-    assert len(room.responses()) == 1
+    fixture.arm(at(1, epoch=EPOCH, last_epoch=EPOCH))
+    assert fixture.responses() == []
+    fixture.pass_time(6_000)
+    assert len(fixture.responses()) == 1
 
 
 def test_a_replica_that_is_in_sync_is_never_slowed() -> None:
-    room = ThrottledRoom(1)
-    room.lead_with(first(room), isr=(1, 2, 3), epoch=EPOCH + 1)
-    room.exceed()
-    room.append()
-    room.arm(at(0, epoch=EPOCH + 1))
-    assert [bool(data.records) for data in room.responses()] == [True]
+    fixture = ThrottledSessionFixture(1)
+    fixture.lead_with(first(fixture), isr=(1, 2, 3), epoch=EPOCH + 1)
+    fixture.exceed()
+    fixture.append()
+    fixture.arm(at(0, epoch=EPOCH + 1))
+    assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
 def test_one_that_is_about_to_join_the_isr_is_not_slowed_because_the_high_watermark_waits_for_it() -> None:
-    room = ThrottledRoom(1)
-    room.arm(at(0, epoch=EPOCH))  # at the log end, so the leader proposes it
-    assert room.host.asked == ["alter"]
-    room.exceed()
-    room.append()
-    assert [bool(data.records) for data in room.responses()] == [True]
+    fixture = ThrottledSessionFixture(1)
+    fixture.arm(at(0, epoch=EPOCH))  # at the log end, so the leader proposes it
+    assert fixture.host.asked == ["alter"]
+    fixture.exceed()
+    fixture.append()
+    assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
 def test_a_resting_position_is_sent_records_once_its_replica_is_proposed_for_the_isr() -> None:
-    room = ThrottledRoom(1)
-    room.exceed()
-    room.append()
-    room.arm(at(0, epoch=EPOCH))
-    leader = first(room).leader
-    assert leader is not None and room.responses() == []
-    woken = room.woken
+    fixture = ThrottledSessionFixture(1)
+    fixture.exceed()
+    fixture.append()
+    fixture.arm(at(0, epoch=EPOCH))
+    leader = first(fixture).leader
+    assert leader is not None and fixture.responses() == []
+    woken = fixture.woken
     leader.follower_fetched(BrokerId(2), BrokerEpoch(2), Offset(1), 1_000)
-    assert (room.host.asked, room.woken) == (["alter"], woken + 1)
-    assert [bool(data.records) for data in room.responses()] == [True]
+    assert (fixture.host.asked, fixture.woken) == (["alter"], woken + 1)
+    assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
 def test_a_confirmation_round_and_a_new_log_start_do_not_wait() -> None:
-    room = ThrottledRoom(1)
-    room.exceed()
+    fixture = ThrottledSessionFixture(1)
+    fixture.exceed()
     for _ in range(3):
-        room.append()
-    room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
-    leader = first(room).leader
-    assert leader is not None and room.responses() == []
+        fixture.append()
+    fixture.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
+    leader = first(fixture).leader
+    assert leader is not None and fixture.responses() == []
     leader.confirm(lambda _: None)
-    [data] = room.responses()
+    [data] = fixture.responses()
     assert (data.confirm_round, data.records) == (1, b"")
-    room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
-    assert room.responses() == []
-    first(room).log.advance_log_start_to(Offset(1))
-    room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
-    [data] = room.responses()
+    fixture.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
+    assert fixture.responses() == []
+    first(fixture).log.advance_log_start_to(Offset(1))
+    fixture.arm(at(2, epoch=EPOCH, last_epoch=EPOCH, confirmed=1))
+    [data] = fixture.responses()
     assert (data.log_start_offset, data.records) == (1, b"")
 
 
 def test_a_closed_stream_forgets_resting_positions() -> None:
-    room = ThrottledRoom(1)
-    room.exceed()
-    room.append()
-    room.arm(at(0, epoch=EPOCH))
-    leader = first(room).leader
-    assert leader is not None and room.responses() == []
+    fixture = ThrottledSessionFixture(1)
+    fixture.exceed()
+    fixture.append()
+    fixture.arm(at(0, epoch=EPOCH))
+    leader = first(fixture).leader
+    assert leader is not None and fixture.responses() == []
     assert len(leader.armed) == 1
-    room.session.close()
+    fixture.session.close()
     assert not leader.armed
-    room.pass_time(REST_MS_MAX)
-    assert room.responses() == []
+    fixture.pass_time(REST_MS_MAX)
+    assert fixture.responses() == []
 
 
 @pytest.mark.parametrize("in_sync", [False, True])
 def test_a_follower_may_ask_for_no_records_unless_it_is_in_sync(in_sync: bool) -> None:
-    room = ThrottledRoom(1, replicas="")
-    room.lead_with(first(room), isr=(1, 2, 3) if in_sync else (1, 3), epoch=EPOCH + 1)
-    room.append()
+    fixture = ThrottledSessionFixture(1, replicas="")
+    fixture.lead_with(first(fixture), isr=(1, 2, 3) if in_sync else (1, 3), epoch=EPOCH + 1)
+    fixture.append()
     position = ReplicaPosition()
     position.CopyFrom(at(0, epoch=EPOCH + 1))
     position.throttled = True
-    room.arm(position)
-    assert [bool(data.records) for data in room.responses()] == ([True] if in_sync else [])
-    room.arm(at(0, epoch=EPOCH + 1))
-    assert [bool(data.records) for data in room.responses()] == [True]
+    fixture.arm(position)
+    assert [bool(data.records) for data in fixture.responses()] == ([True] if in_sync else [])
+    fixture.arm(at(0, epoch=EPOCH + 1))
+    assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
 def test_a_follower_that_copies_too_fast_asks_for_no_records_for_a_while() -> None:
@@ -203,18 +203,18 @@ def test_a_follower_that_copies_too_fast_asks_for_no_records_for_a_while() -> No
 @pytest.mark.parametrize("first_to_end", ["rest", "delay"])
 def test_a_resting_position_that_also_waits_for_its_log_start_is_answered_once(first_to_end: str) -> None:
     """Found by the simulator: the second of the two looked for a position that had been answered."""
-    room = ThrottledRoom(1)
-    room.exceed()
+    fixture = ThrottledSessionFixture(1)
+    fixture.exceed()
     for _ in range(3):
-        room.append()
-    room.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
-    leader = first(room).leader
-    assert leader is not None and room.responses() == []
+        fixture.append()
+    fixture.arm(at(2, epoch=EPOCH, last_epoch=EPOCH))
+    leader = first(fixture).leader
+    assert leader is not None and fixture.responses() == []
     to_the_end_of_rest = 1 if first_to_end == "rest" else REST_MS_MAX
-    room.pass_time(REST_MS_MAX - to_the_end_of_rest)
+    fixture.pass_time(REST_MS_MAX - to_the_end_of_rest)
     leader.advance_log_start_to(Offset(1))
-    assert room.responses() == []
-    room.pass_time(min(to_the_end_of_rest, PROMPT_DELAY_MS))
-    assert [data.log_start_offset for data in room.responses()] == [1]
-    room.pass_time(REST_MS_MAX)
-    assert room.responses() == []
+    assert fixture.responses() == []
+    fixture.pass_time(min(to_the_end_of_rest, PROMPT_DELAY_MS))
+    assert [data.log_start_offset for data in fixture.responses()] == [1]
+    fixture.pass_time(REST_MS_MAX)
+    assert fixture.responses() == []

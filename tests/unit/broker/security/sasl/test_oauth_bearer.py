@@ -217,13 +217,13 @@ def test_known_keys_serve_while_the_server_hangs(monkeypatch: pytest.MonkeyPatch
     run(test)
 
 
-def test_a_stranger_who_disconnects_does_not_keep_new_keys_from_others() -> None:
+def test_an_unauthenticated_client_that_disconnects_does_not_keep_new_keys_from_others() -> None:
     async def test(server: Server, keys: KeySet) -> None:
         server.hangs_until = threading.Event()
-        stranger = asyncio.ensure_future(log_in(PROVIDER.token(header={"kid": "invented"}), keys))
+        unauthenticated = asyncio.ensure_future(log_in(PROVIDER.token(header={"kid": "invented"}), keys))
         assert await asyncio.to_thread(server.is_asked.wait, 20)
-        stranger.cancel()
-        await asyncio.wait({stranger})
+        unauthenticated.cancel()
+        await asyncio.wait({unauthenticated})
         server.hangs_until.set()
         assert await log_in(PROVIDER.token(), keys) is not None
 

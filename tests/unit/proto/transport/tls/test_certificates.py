@@ -85,8 +85,8 @@ def test_certificates_that_cannot_be_used_leave_the_old_ones(tmp_path: Path, cap
         caplog.clear()
         assert files.subject_after(LOOK_EVERY_S) == "CN=first"
         assert files.subject_after(LOOK_EVERY_S) == "CN=first"
-        (told,) = caplog.messages  # once, not every minute
-        assert str(files.key_store) in told
+        (logged,) = caplog.messages  # once, not every minute
+        assert str(files.key_store) in logged
     files.key_store.write_bytes(half)
     assert files.subject_after(LOOK_EVERY_S) == "CN=second"
 
@@ -151,12 +151,12 @@ def test_a_process_that_opens_no_connections_still_notices_changes(
         files = Files(tmp_path, days=10)
         watching = asyncio.create_task(watch_all())
 
-        def is_told(event: str) -> bool:
+        def is_logged(event: str) -> bool:
             return any(message.startswith(event) for message in caplog.messages)
 
-        await asyncio.to_thread(wait_for, lambda: is_told("certificates_expire days="))
+        await asyncio.to_thread(wait_for, lambda: is_logged("certificates_expire days="))
         files.key_store.write_bytes(CA.issue("second"))
-        await asyncio.to_thread(wait_for, lambda: is_told("certificates_exchanged names=CN=second"))
+        await asyncio.to_thread(wait_for, lambda: is_logged("certificates_exchanged names=CN=second"))
         watching.cancel()
         with pytest.raises(asyncio.CancelledError):
             await watching

@@ -15,7 +15,7 @@ OTHER_CA = CertificateAuthority.create("Other CA", NOW_S)
 BROKER = CA.issue("broker-1", hosts=["host-1", "10.0.0.1"], uris=["klamm://test/broker/1"], days=90)
 KEY, CERTIFICATE = BROKER.partition(b"-----BEGIN CERTIFICATE")[::2]
 CERTIFICATE = b"-----BEGIN CERTIFICATE" + CERTIFICATE
-STRANGER = OTHER_CA.issue("stranger")
+OF_OTHER_CA = OTHER_CA.issue("stranger")
 
 
 def encrypted(password: str) -> bytes:
@@ -52,7 +52,7 @@ def test_an_encrypted_key_needs_its_password() -> None:
 
 
 def test_key_and_certificate_must_fit() -> None:
-    assert "does not belong to the certificate of CN=stranger" in refusal(KEY + STRANGER.partition(b"KEY-----\n")[2])
+    assert "does not belong to the certificate of CN=stranger" in refusal(KEY + OF_OTHER_CA.partition(b"KEY-----\n")[2])
     assert "belongs to certificate 2; put this one first" in refusal(KEY + CA.certificate + CERTIFICATE)
     assert "certificate 2 (CN=Other CA) did not issue the one before it" in refusal(BROKER + OTHER_CA.certificate)
 
