@@ -138,7 +138,9 @@ async def kafka_group_member(
         "enable_auto_commit": False,
         "session_timeout_ms": SESSION_TIMEOUT_MS,
         "heartbeat_interval_ms": 500,
-        "partition_assignment_strategy": random.sample(_STRATEGIES, len(_STRATEGIES)),
+        # One for the whole group. aiokafka joins once for each strategy, each time with other metadata, so members with
+        # two of them start one rebalance after another.
+        "partition_assignment_strategy": [random_of(world, group).choice(_STRATEGIES)],
     }
     while not stop.is_set():
         async with running_client(lambda: _Consumer(**options), stop) as consumer:
