@@ -128,6 +128,14 @@ def pause_active(world: ClusterWorld, random: Random) -> None:
         _pause(world, node, random, (0.75, 1.25, 1.25))
 
 
+def hand_over(world: ClusterWorld, _: Random) -> None:
+    """Has the leading controller hand over, as it does before its removal and during maintenance."""
+    node = _active(world)
+    if node is not None and node.server is not None and node.process is not None and not node.process.paused:
+        transferee = node.process.run(node.server._raft.hand_over)
+        world.transcript.note(f"hand_over {node.name} to={transferee}")
+
+
 # --- clients -------------------------------------------------------------------------------------------------
 
 
@@ -583,7 +591,7 @@ FAULTS: Final[dict[str, Inject]] = {
             crash_client,
         ),
         *(retention_tight, min_isr_one, cut_leader_off, slow_leader, kill_leader, unclean),
-        *(kill_active, pause_active, pause_client, add_client),
+        *(kill_active, pause_active, hand_over, pause_client, add_client),
         *(cut_client, strand, strand_clients, strand_controllers, cut_brokers, reset_clients),
         *(power_broker, power_controller, power_all, cut, cut_one_way, isolate, cut_controllers, ring, slow, reset),
         *(stop_and_power, leave_behind, turn_back),

@@ -56,6 +56,7 @@ class Run:
         world.controller_settings |= plan.controller_settings
         if plan.has_rights:
             self.oracles.watch_access()
+        self.oracles.watch_progress()
         world.start()
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
         await self._create_topics()
@@ -67,6 +68,7 @@ class Run:
             self._check()
             world.transcript.note(f"fault {fault.kind}")
             FAULTS[fault.kind](world, Random(fault.choice))
+            self.oracles.check_progress()
         await asyncio.sleep(0.25)
         await heal(world)
         undoing = []

@@ -121,6 +121,12 @@ RIGHTS: Final = 0.2
 """The share of runs with an authorizer, in which rights are taken away and given back, drawn by itself, too."""
 THROTTLED: Final = 0.15
 """The share of runs in which replicas are copied with a throttle, drawn by itself, too."""
+HANDING_OVER: Final = 0.2
+"""The share of runs in which the active controller hands over, drawn by itself, too."""
+LASTING: Final = 0.04
+"""The share of runs whose last faults stay for `LASTING_MS`, so that the healthy nodes must make progress without the
+others. Such a run costs twice as much."""
+LASTING_MS: Final = 10_000
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -208,6 +214,12 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
     if not prefer and throttles.random() < THROTTLED:
         faults += _throttled_copies(throttles, at_ms)
         faults.sort(key=lambda fault: fault.at_ms)
+    hand_overs = Random(f"{seed} hand-overs")
+    if not prefer and hand_overs.random() < HANDING_OVER:
+        faults.append(Fault(hand_overs.randrange(at_ms + 1), "hand_over", 0))
+        faults.sort(key=lambda fault: fault.at_ms)
+    if not prefer and Random(f"{seed} lasting").random() < LASTING:
+        faults.append(Fault(faults[-1].at_ms + LASTING_MS, "calm", 0))
     return Plan(
         seed=seed,
         brokers=brokers,

@@ -53,12 +53,12 @@ async def keep_unthrottling(world: ClusterWorld) -> None:
     random = Random(world.seed)
     while True:
         images = [node.server._machine.image for node in world.controllers.values() if node.server is not None]
-        if any(map(_is_throttled, images)):
+        if any(map(is_throttled, images)):
             unthrottle(world, random)
         await asyncio.sleep(_LOOK_S)
 
 
-def _is_throttled(image: MetadataImage) -> bool:
+def is_throttled(image: MetadataImage) -> bool:
     """True if there are both a rate and replicas for which it counts."""
     found = {
         kind

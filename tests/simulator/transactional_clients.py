@@ -27,7 +27,7 @@ from simulator.worlds.cluster import ClusterWorld
 
 GROUP: Final = "transactional"
 TOPICS: Final = ("t", "t", "compacted")
-_TIMEOUTS_MS: Final = (1_500, 4_000)
+TIMEOUTS_MS: Final = (1_500, 4_000)
 _PAUSES_S: Final = (0.05, 0.5, 1.5)
 
 Acked = Callable[[Any], None]
@@ -68,7 +68,7 @@ async def transactional_producer(world: ClusterWorld, name: str, stop: asyncio.E
     while not stop.is_set():
         producer = AsyncProducer(
             bootstrap_servers=world.bootstrap_servers, linger_ms=1, transactional_id=writer.transactional_id,
-            transaction_timeout_ms=writer.random.choice(_TIMEOUTS_MS), max_block_ms=20_000,
+            transaction_timeout_ms=writer.random.choice(TIMEOUTS_MS), max_block_ms=20_000,
         )  # fmt: skip
         await producer.start()
         try:
@@ -127,7 +127,7 @@ async def kafka_transactional_producer(world: ClusterWorld, name: str, stop: asy
     writer = Writer(world, name)
     options = client_options(world, name) | {
         "transactional_id": writer.transactional_id,
-        "transaction_timeout_ms": writer.random.choice(_TIMEOUTS_MS),
+        "transaction_timeout_ms": writer.random.choice(TIMEOUTS_MS),
     }
     while not stop.is_set():
         async with running_client(lambda: KafkaProducer(**options), stop) as producer:

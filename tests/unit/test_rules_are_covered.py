@@ -10,7 +10,7 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 RULES_PAGE = TESTS.parent / "docs" / "rules.md"
-RULES = [*map(str, range(1, 32)), *(f"T{number}" for number in range(1, 39))]
+RULES = [*map(str, range(1, 36)), *(f"T{number}" for number in range(1, 39))]
 """Those with a T are about transactions."""
 
 _TEST = re.compile(r"^ *(?:async )?def (test_\w+)", re.MULTILINE)

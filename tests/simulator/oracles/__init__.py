@@ -34,6 +34,7 @@ from simulator.oracles.listening import listen
 from simulator.oracles.liveness import what_is_missing
 from simulator.oracles.log_oracle import LogOracle
 from simulator.oracles.metadata_oracle import MetadataOracle
+from simulator.oracles.progress import ProgressOracle
 from simulator.oracles.promise_oracle import PromiseOracle, WholeLog
 from simulator.oracles.quorum_oracle import QuorumOracle
 from simulator.oracles.raft_oracle import RaftOracle
@@ -111,6 +112,7 @@ class Oracles:
         self._image_seen: MetadataImage | None = None
         self.transactions: ClusterTransactions
         self._access: AccessOracle | None = None
+        self._progress: ProgressOracle | None = None
         self._hooks = listen(self)
         self._hooks.after(world_module, "_bury", lambda *_: self._hooks.close())
 
@@ -123,6 +125,15 @@ class Oracles:
     def watch_access(self) -> None:
         """Call this before the world starts if its brokers ask what each client may do."""
         self._access = AccessOracle(self, self._hooks)
+
+    def watch_progress(self) -> None:
+        """Call this once the world has its settings, and `check_progress` right after each fault."""
+        self._progress = ProgressOracle(self, self._hooks)
+
+    def check_progress(self) -> None:
+        """Checks the bounds on progress. The next `step` raises a breach."""
+        if self._progress is not None:
+            self._progress.check()
 
     def step(self) -> None:
         """Checks everything that has changed. :raises Breach: a rule is broken."""
@@ -141,6 +152,8 @@ class Oracles:
             self._look_at_ledger()
         if self._steps % 10 == 0:
             self._look_at_groups()
+        if self._steps % 20 == 0:
+            self.check_progress()
         self.findings.raise_first()
 
     def healed(self) -> str | None:

@@ -15,7 +15,7 @@ from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
 
-RULES = {*range(32), *(f"T{number}" for number in range(1, 36))}
+RULES = {*range(36), *(f"T{number}" for number in range(1, 36))}
 
 
 def _code_of(found: Any) -> Any:
@@ -101,7 +101,7 @@ def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:
     assert kinds - set(SCRIPTS) <= set(FAULTS)
     assert steps <= set(FAULTS)
     assert set(SCRIPTS) <= kinds
-    by_themselves = {"delete_records", "disks_full", "forbid", "permit", "throttle", "unthrottle"}
+    by_themselves = {"delete_records", "disks_full", "forbid", "permit", "throttle", "unthrottle", "hand_over"}
     assert set(FAULTS) == kinds - set(SCRIPTS) | steps | by_themselves
 
 

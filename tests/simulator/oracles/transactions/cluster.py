@@ -102,7 +102,7 @@ class ClusterTransactions:
             if replica is None:
                 return f"{topic.name}-{state.partition} has no leader"
             stable = replica.log.last_stable_offset(replica.high_watermark)
-            if stable != replica.high_watermark and not self._may_lack_marker(state, replica, stable):
+            if stable != replica.high_watermark and not self.may_lack_marker(state, replica, stable):
                 return f"{topic.name}-{state.partition} is undecided from {stable} on, of {replica.high_watermark}"
         for node in self._oracles.world.brokers.values():
             server = serving_server(node)
@@ -113,7 +113,7 @@ class ClusterTransactions:
                         return f"{transactional_id} is {described.state} at {node.name}"
         return None
 
-    def _may_lack_marker(self, state: PartitionImage, leader: Partition, first_offset: int) -> bool:
+    def may_lack_marker(self, state: PartitionImage, leader: Partition, first_offset: int) -> bool:
         """The exception of T9: an earlier leader had this open transaction, and committed records were given up."""
         epoch = leader.log.epoch_cache.epoch_for_offset(first_offset)
         return not self._is_kept(state) and (epoch is None or epoch < state.leader_epoch)

@@ -1,0 +1,123 @@
+"""Progress of brokers and partitions (rule 33): fencing, elections, the ISR, and the high watermark."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.rules.leader import LeaderState
+from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.proto.identifiers import BrokerId, TopicIdPartition
+from simulator.oracles.progress.bounds import Bounds
+from simulator.oracles.progress.controllers import ControllerProgress
+from simulator.oracles.progress.health import Health
+from simulator.oracles.progress.waits import NEVER, Wait
+from simulator.oracles.sight import replicas
+from simulator.throttles import is_throttled
+from simulator.worlds.cluster import ClusterWorld
+
+
+class Writable(NamedTuple):
+    """A partition that can commit: it has a leader, enough replicas are in sync, and no other one is about to join."""
+
+    name: str
+    state: PartitionImage
+    leader: Partition
+    since_s: float  # in this state
+
+
+class PartitionProgress:
+    """Goes by the committed metadata. `writable` and `ready_s` are current once `waits` has been run to its end."""
+
+    def __init__(self, world: ClusterWorld, health: Health, controllers: ControllerProgress, bounds: Bounds) -> None:
+        self._world, self._health, self._controllers, self._bounds = world, health, controllers, bounds
+        self.writable: Mapping[TopicIdPartition, Writable] = {}
+
+    def ready_s(self, partitions: Iterable[TopicIdPartition]) -> float:
+        """Since when all these partitions must commit without delay, and their brokers reach each other."""
+        since_s, brokers = 0.0, set[BrokerId]()
+        for partition in partitions:
+            found = self.writable.get(partition)
+            if found is None:
+                return NEVER
+            since_s = max(since_s, found.since_s + self._bounds.leader_s)
+            brokers.update(found.state.isr)
+        return max(since_s, self._served_s(*brokers))
+
+    def waits(self, image: MetadataImage) -> Iterator[Wait]:
+        """What brokers and partitions have yet to do."""
+        yield from self._brokers(image)
+        leaders = {
+            (node.broker_id, each.topic_id_partition): each
+            for node in self._world.brokers.values()
+            for each in replicas(node)
+            if each.leader is not None
+        }
+        writable: dict[TopicIdPartition, Writable] = {}
+        for topic, state in image.partitions():
+            key, name = state.topic_id_partition, f"{topic.name}-{state.partition}"
+            replica = None if state.leader is None else leaders.get((state.leader, key))
+            if replica is None or replica.leader is None or replica.leader.leader_epoch != state.leader_epoch:
+                yield self._election(name, state, image)
+                continue
+            leader = replica.leader.state
+            outside = [each for each in state.replicas if each not in state.isr and image.is_active(each)]
+            yield from self._shrinks(name, state, leader)
+            if outside and not is_throttled(image):
+                yield from self._expansions(name, replica, leader, outside)
+            if not outside and not leader.under_min_isr and leader.isr.pending is None:
+                known = self.writable.get(key)
+                is_same = known is not None and known.leader is replica and known.state == state
+                writable[key] = known if known and is_same else Writable(name, state, replica, self._world.loop.now_s)
+        self.writable = writable
+        for key, (name, _, replica, _) in writable.items():
+            if replica.high_watermark < replica.log.log_end_offset:
+                what = f"the high watermark of {name} stays at {replica.high_watermark}"
+                yield Wait(33, what, self._bounds.replication_s, self.ready_s((key,)))
+
+    def _brokers(self, image: MetadataImage) -> Iterator[Wait]:
+        controller = self._controllers.active_host
+        if controller is None:
+            return
+        for node in self._world.brokers.values():
+            registered = image.brokers.get(BrokerId(node.broker_id))
+            if not self._health.is_silent(node.host, controller):
+                if registered is None or not registered.active or not node.serving:
+                    ready_s = self._controllers.serves_since_s(node.host)
+                    yield Wait(33, f"{node.name} is healthy, and not active", self._bounds.unfence_s, ready_s)
+            elif registered is not None and not registered.fenced:
+                ready_s = max(self._controllers.ready_s, self._health.unchanged_since_s(node.host, controller))
+                yield Wait(33, f"{node.name} is silent, and not fenced", self._bounds.fence_s, ready_s)
+
+    def _election(self, name: str, state: PartitionImage, image: MetadataImage) -> Wait:
+        """A leader that has died is replaced when it is fenced, which has its own bound."""
+        if state.leader is None:
+            candidates = [each for each in state.isr or state.eligible_leader_replicas if image.is_active(each)]
+        else:
+            candidates = [state.leader]
+        ready_s = min(map(self._served_s, candidates), default=NEVER)
+        return Wait(33, f"nobody leads {name} in epoch {state.leader_epoch}", self._bounds.leader_s, ready_s)
+
+    def _shrinks(self, name: str, state: PartitionImage, leader: LeaderState) -> Iterator[Wait]:
+        for broker_id, follower in leader.followers.items():
+            if broker_id in state.isr and follower.log_end_offset < leader.log_end_offset:
+                what = (
+                    f"broker {broker_id} lags at {follower.log_end_offset}, and stays in the ISR of {name} in "
+                    f"partition epoch {state.partition_epoch}"
+                )
+                yield Wait(33, what, self._bounds.shrink_s, self._served_s(leader.broker_id))
+
+    def _expansions(
+        self, name: str, replica: Partition, leader: LeaderState, outside: list[BrokerId]
+    ) -> Iterator[Wait]:
+        """A backlog takes a round trip for each segment, so before the last segment each step is a wait of its own."""
+        for broker_id in outside:
+            what = f"broker {broker_id} does not join the ISR of {name} in epoch {leader.leader_epoch}"
+            follower = leader.followers.get(broker_id)
+            if follower is not None and follower.log_end_offset < replica.log.segments.active.base_offset:
+                what += f", and stays at {follower.log_end_offset}"
+            yield Wait(33, what, self._bounds.expand_s, self._served_s(leader.broker_id, broker_id))
+
+    def _served_s(self, *broker_ids: int) -> float:
+        return self._controllers.serves_since_s(*(self._world.brokers[each].host for each in broker_ids))
