@@ -31,8 +31,8 @@ def cluster() -> Iterator[LocalCluster]:
         yield started
 
 
-def klamm(cluster: LocalCluster, *arguments: str, response: str = "") -> None:
-    done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, answer=response)
+def klamm(cluster: LocalCluster, *arguments: str, answer: str = "") -> None:
+    done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, answer=answer)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

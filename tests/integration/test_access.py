@@ -32,8 +32,8 @@ def cluster() -> Iterator[LocalCluster]:
         yield started
 
 
-def klamm(cluster: LocalCluster, *arguments: str, code: int = 0, response: str = "") -> str:
-    done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, answer=response)
+def klamm(cluster: LocalCluster, *arguments: str, code: int = 0, answer: str = "") -> str:
+    done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, answer=answer)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 

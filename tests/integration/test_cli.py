@@ -28,8 +28,8 @@ class Shell:
         self.broker_port, self.controller_port, self.kafka_port = first, first + 3, first + 6
         self.http_port = first + 9  # one for each of six processes
 
-    def run(self, *arguments: str, code: int | None = 0, response: str = "") -> str:
-        done = run_klamm(*arguments, folder=self.folder, answer=response)
+    def run(self, *arguments: str, code: int | None = 0, answer: str = "") -> str:
+        done = run_klamm(*arguments, folder=self.folder, answer=answer)
         output = done.stdout + done.stderr
         assert code is None or done.returncode == code, output
         return output

@@ -25,8 +25,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     assert not any(folder.iterdir())
 
 
-def run(folder: Path, *arguments: str, code: int = 0, response: str = "", **environment: str) -> str:
-    done = run_klamm(*arguments, folder=folder, answer=response, environment={"COLUMNS": "80", **environment})
+def run(folder: Path, *arguments: str, code: int = 0, answer: str = "", **environment: str) -> str:
+    done = run_klamm(*arguments, folder=folder, answer=answer, environment={"COLUMNS": "80", **environment})
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
