@@ -2,7 +2,7 @@
 
 A request begins once all requests ahead of it are answered. Only produce requests are pipelined: one may begin while
 earlier ones, already appended, wait for replicas. There is no task per connection, and none for a request that is
-answered at once.
+answered at once. `dispatch.py` calls the handlers; at a listener with SASL, `sasl_login.py` sees each request first.
 
 Backpressure: the broker stops reading from a client that sends too fast or does not read its responses. When a client
 disconnects, its waiting requests are cancelled.
@@ -11,35 +11,24 @@ disconnects, its waiting requests are cancelled.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import math
 import struct
 from collections import deque
 from functools import partial
-from time import perf_counter
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from ...cluster.process.time_slice import TIME_SLICE_SECONDS
 from ...cluster.security.quotas import CONNECTION_CREATION_RATE
-from ...proto.kafka_types import UnservedVersionError, WireError, WireReader
+from ...proto.kafka_types import WireError
 from ..security.identity import NOBODY, identify
 from ..security.sasl.exchange import LoginError
-from .client_library import BegunTransaction, ClientLibrary, library_of
-from .context import RequestContext
+from .dispatch import Dispatcher, Encode, Slot
 from .framing import FrameReader
 from .listener_context import ListenerContext
 from .outbox import Outbox
-from .route import (
-    API_VERSIONS_KEY,
-    PLAIN_REQUEST_BYTES_MAX,
-    Deferred,
-    Parts,
-    Route,
-    encoded_response,
-    find_route,
-)
+from .route import Parts, Route
+from .sasl_login import SaslLogin
 from .table import APIS
-from .throttling import metered
 from .wrong_protocol import recognize
 
 QUEUED_REQUESTS_MAX: Final = 16
@@ -49,56 +38,27 @@ PIPELINED_MAX: Final = 256
 WRITE_BUFFER_BYTES: Final = 128 * 1024
 """No further request of a connection begins while the kernel has yet to take more than this of its responses."""
 
-_KNOWN_HEADER_BYTES_MAX: Final = 256
-
-HEADER: Final = struct.Struct(">hhi")
-"""API key, version, correlation id."""
+_UNAUTHENTICATED_READ_BYTES_MAX: Final = 4096
+"""For one read before the login. Splitting it into requests does not wait for a turn."""
+_CLOSE_DELAY_SECONDS: Final = 0.2
+"""From the response that a login has failed until the connection is closed."""
 _PRODUCE: Final = b"\0\0"
 _PIPELINED: Final = {key: struct.pack(">h", key) for key, api in APIS.items() if api.pipelined}
-
-
-class _Header(NamedTuple):
-    """The decoded header of the previous request, with its bytes except for the correlation id."""
-
-    key_and_version: bytes
-    rest: bytes
-    route: Route
-    context: RequestContext
-    position: int  # where the body begins
-
-
-class Slot:
-    """A request that has begun: its response is sent once all requests ahead of it are answered."""
-
-    __slots__ = ("begun", "correlation_id", "done", "parts", "route", "size", "work")
-
-    def __init__(self, correlation_id: int, route: Route, size: int, begun: float = 0.0) -> None:
-        self.size = size
-        self.begun = begun  # by perf_counter; only needed while `work` is awaited
-        self.correlation_id = correlation_id
-        self.route = route
-        self.work: asyncio.Future[Any] | None = None
-        self.parts: Parts | None = None  # still None when done: the request wants no response
-        self.done = False
 
 
 class Connection(asyncio.BufferedProtocol):
     """Made by the listener for each connection that it accepts."""
 
     __slots__ = (
-        "_begun",
         "_broker",
-        "_client",
-        "_client_host",
         "_closing",
+        "_dispatcher",
         "_draining",
         "_frames",
-        "_last_header",
-        "_library",
         "_limits",
         "_listener",
+        "_login",
         "_now",
-        "_opened_ms",
         "_outbox",
         "_paused",
         "_queue",
@@ -126,7 +86,7 @@ class Connection(asyncio.BufferedProtocol):
         self._frames = frames
         self._queue: deque[bytearray] = deque()
         self._running: deque[Slot] = deque()
-        self._last_header: _Header | None = None
+        self._login: SaslLogin | None = None  # None: the listener has no SASL
         self._paused = False
         self._writing_paused = False
         self._closing = False
@@ -137,11 +97,6 @@ class Connection(asyncio.BufferedProtocol):
         self._unsent_bytes = 0  # response bytes in memory, since writing was paused
         self._unread_bytes = 0  # how many of them were unread at the last check
         self._requests_bytes = 0  # complete requests that wait, or whose bytes are needed until they are answered
-        self._client_host = ""
-        self._opened_ms = 0
-        self._client = NOBODY
-        self._library = ClientLibrary.OTHER
-        self._begun = BegunTransaction()
         self.connection_id = connection_id
         self.peer = ""
         # Memory held by the request that is still arriving, and by complete ones, as last reported to `limits`.
@@ -160,29 +115,37 @@ class Connection(asyncio.BufferedProtocol):
         self._outbox = Outbox(self._transport)
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         address = transport.get_extra_info("peername") or ("", 0)
-        self._client_host = f"/{address[0]}"
-        self._opened_ms = self._broker.clock.monotonic_ms()
         self.peer = f"{address[0]}:{address[1]}"
         refusal = self._limits.opened(self, address[0])
+        client = NOBODY
         try:
-            self._client = identify(address[0], self._certificate(), self._listener.principal_rules)
+            client = identify(address[0], self._certificate(), self._listener.principal_rules)
         except LoginError as error:
             refusal = refusal or str(error)
+        self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0])
+        if not refusal:
+            self._throttle_new(self._limits.pause_for_new(self._listener.name))
+        if self._listener.sasl is not None:
+            self._login = SaslLogin(self._listener, self._dispatcher, self._frames, self._transport)
+            # A connection that came too soon after others must wait first. That is not part of its time for the login.
+            login_refusal = self._login.opened(self, self._throttled_until)
+            refusal = refusal or login_refusal
         if refusal:
             self.close(refusal)
-        else:
-            self._throttle_new(self._limits.pause_for_new(self._listener.name))
 
     def _certificate(self) -> bytes | None:
-        """The certificate that says who the client is, if it has shown one by TLS."""
+        """The certificate that says who the client is, if it has shown one by TLS.
+
+        With SASL only the login says so. TLS has checked the certificate, but it needs no name, as in Kafka.
+        """
         tls = self._transport.get_extra_info("ssl_object")
-        return None if tls is None else tls.getpeercert(binary_form=True)
+        return None if tls is None or self._listener.sasl is not None else tls.getpeercert(binary_form=True)
 
     def _throttle_new(self, pause_ms: int) -> None:
-        """Lets a connection wait that came too soon after others, and in the end refuses it if its address may not open
-        so many (KIP-612)."""
+        """Delays a connection that came too soon after others. If its address has exceeded its quota, the connection
+        is closed after the delay (KIP-612)."""
         quotas = self._broker.quotas
-        refused_ms = quotas.pause_for_connection(self._client.host) if quotas.are_set else 0
+        refused_ms = quotas.pause_for_connection(self._dispatcher.client.host) if quotas.are_set else 0
         if refused_ms:
             self.pause_reading()
             reason = f"its address has exceeded {CONNECTION_CREATION_RATE}"
@@ -192,6 +155,9 @@ class Connection(asyncio.BufferedProtocol):
             self.throttle(pause_ms)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        login = self._login
+        if login is not None and login.failure is not None and not self._closing:
+            self.log_end(login.failure)  # after a failed login, most clients close the connection themselves
         self._closing = True
         if self._throttle is not None:
             self._throttle.cancel()
@@ -205,14 +171,29 @@ class Connection(asyncio.BufferedProtocol):
         self._running.clear()
         self._note_unsent(0)
         self._limits.closed(self)
+        if login is not None:
+            login.closed()
 
     def eof_received(self) -> bool:
         return False  # close: the client reads no responses
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._frames.buffer()
+        buffer, login = self._frames.buffer(), self._login
+        return buffer[:_UNAUTHENTICATED_READ_BYTES_MAX] if login is not None and login.is_unauthenticated else buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        login = self._login
+        if login is None or not login.is_unauthenticated or self._resting:
+            self._receive(nbytes)
+        elif not login.served_at_once(self._receive, nbytes):
+            self._resting = True  # so that whole requests are only queued
+            self._receive(nbytes)
+            self._resting = False
+            if self._queue:
+                self._rest()
+
+    def _receive(self, nbytes: int) -> None:
+        """Begins or queues the requests that these bytes complete."""
         self.active_at = self._now()
         frames = self._frames.received(nbytes)
         if self._closing:
@@ -233,8 +214,8 @@ class Connection(asyncio.BufferedProtocol):
         self._settle()
 
     def _refuse_frame(self, reason: str) -> None:
-        """Closes the connection, after a word to a client that speaks another protocol."""
-        other = None if self._last_header is not None else recognize(self._frames.refused)
+        """Closes the connection, after a hint for a client that speaks another protocol."""
+        other = None if self._dispatcher.has_seen_header else recognize(self._frames.refused)
         if other is not None:
             if other.response:
                 self._transport.write(other.response)
@@ -255,7 +236,10 @@ class Connection(asyncio.BufferedProtocol):
         self.control_reading()
 
     def _report_held(self, whole: int, unfinished: int) -> None:
-        self._limits.held(self, whole, unfinished)
+        if self._login is not None and self._login.is_unauthenticated and not self._closing:
+            self._login.held(whole + unfinished)
+        else:
+            self._limits.held(self, whole, unfinished)
 
     def pause_writing(self) -> None:
         self._writing_paused = True
@@ -349,7 +333,10 @@ class Connection(asyncio.BufferedProtocol):
 
     def _rest(self) -> None:
         self._resting = True
-        asyncio.get_running_loop().call_soon(self._go_on)
+        if self._login is not None and self._login.is_unauthenticated:
+            self._login.wait_for_turn(self._go_on)
+        else:
+            asyncio.get_running_loop().call_soon(self._go_on)
 
     def _go_on(self) -> None:
         self._resting = False
@@ -370,6 +357,9 @@ class Connection(asyncio.BufferedProtocol):
         if self._closing or self._draining:
             return
         blocked = self._writing_paused or self._throttled_until or len(self._queue) > QUEUED_REQUESTS_MAX
+        login = self._login
+        if login is not None and not login.is_permanent:
+            blocked = blocked or login.blocks_reading(bool(self._running))
         if blocked or (self._limits.full and not self._limits.may_read(self)):
             self.pause_reading()
         elif self._paused:
@@ -400,107 +390,28 @@ class Connection(asyncio.BufferedProtocol):
             self._settle()
 
     def _begin(self, frame: bytearray) -> None:
+        login = self._login
         try:
-            self._serve(frame)
+            if login is None or login.is_permanent:
+                self._dispatcher.dispatch(frame, self)
+            else:
+                login.step(frame, self)
         except WireError as error:
             self.close(str(error))
         except Exception:
             self._limits.log.exception("kafka_request_failed peer=%s", self.peer)
             self.close("a request failed")
 
-    def _serve(self, frame: bytearray) -> None:
-        if len(frame) < HEADER.size:
-            raise WireError(f"a request of {len(frame)} bytes has no header")
-        key, version, correlation_id = HEADER.unpack_from(frame)
-        last = self._last_header
-        # Most requests begin with the same bytes as the one before, except for the correlation id.
-        if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER.size):
-            route, context, position = last.route, last.context, last.position
-        else:
-            try:
-                route = find_route(key, version)
-            except UnservedVersionError:
-                if key != API_VERSIONS_KEY:
-                    raise
-                self._respond_unsupported(correlation_id)
-                return
-            context, position = self._read_header(frame, route)
-        if len(frame) > PLAIN_REQUEST_BYTES_MAX and not route.api.bulky:
-            raise WireError(f"{route.api.name} request of {len(frame)} bytes")
-        begun = perf_counter()
-        if route.read is None:
-            result = route.handle(frame, position, context)
-        else:
-            result = self._handle_decoded(route, frame, position, context)
-        if self._broker.quotas.are_set:
-            result = metered(self, route, context, len(frame), begun, result)
-        self._take(correlation_id, route, result, len(frame), begun)
+    # --- responses -------------------------------------------------------------------------------------------
 
-    def _read_header(self, frame: bytearray, route: Route) -> tuple[RequestContext, int]:
-        """The context for the handler, and the position of the request's body."""
-        client_id, body = read_client_id(frame, route)
-        context, position = self._context(route, client_id), body.position
-        if position <= _KNOWN_HEADER_BYTES_MAX:
-            rest = bytes(frame[HEADER.size : position])
-            self._last_header = _Header(bytes(frame[:4]), rest, route, context, position)
-        return context, position
-
-    def _context(self, route: Route, client_id: str) -> RequestContext:
-        return RequestContext(
-            self._broker,
-            self._client,
-            route.version,
-            client_id,
-            self._client_host,
-            route.schema,
-            self.connection_id,
-            self._opened_ms,
-            self._listener.name,
-            self._library,
-            self._begun,
-        )
-
-    def _handle_decoded(self, route: Route, frame: bytearray, position: int, context: RequestContext) -> Any:
-        """Calls the handler of a request that has no codec of its own."""
-        assert route.read is not None
-        request = route.read(frame, position)[0]
-        if route.api.key == API_VERSIONS_KEY:
-            self._library = library_of(request, route.version)
-        return route.handle(request, context)
-
-    def _respond_unsupported(self, correlation_id: int) -> None:
-        """Answers ApiVersions of an unsupported version: in version 0, with the supported versions (KIP-511)."""
-        from .handlers.api_versions import unsupported_version
-
-        route = find_route(API_VERSIONS_KEY, 0)
-        self._respond(correlation_id, route, (unsupported_version(),))
-
-    # --- answers ---------------------------------------------------------------------------------------------
-
-    def _take(self, correlation_id: int, route: Route, result: Any, size: int, begun: float) -> None:
-        """Takes the result of a handler that was called at `begun`: a response, or an awaitable of one."""
-        if route.read is None:
-            if type(result) is not Deferred:
-                self._respond(correlation_id, route, result)
-                self._broker.request_times[route.api.name].observe(perf_counter() - begun)
-                return
-            future, finish, holds_frame = result
-            if not holds_frame:
-                size = 0
-        elif type(result) is not bytes and inspect.isawaitable(result):  # the second test is slow if it fails
-            future = asyncio.ensure_future(result)
-            finish = partial(encoded_response, route)
-        else:
-            self._respond(correlation_id, route, encoded_response(route, result))
-            self._broker.request_times[route.api.name].observe(perf_counter() - begun)
-            return
-        slot = Slot(correlation_id, route, size, begun)
-        slot.work = future
-        self._requests_bytes += size
+    def respond_later(self, slot: Slot, work: asyncio.Future[Any], encode: Encode) -> None:
+        """Keeps the place of a request among the responses until `work` is done."""
+        slot.work = work
+        self._requests_bytes += slot.size
         self._running.append(slot)
-        future.add_done_callback(partial(self._finish, slot, finish))
+        work.add_done_callback(partial(self._finish, slot, encode))
 
-    def _finish(self, slot: Slot, finish: Any, future: asyncio.Future[Any]) -> None:
+    def _finish(self, slot: Slot, encode: Encode, future: asyncio.Future[Any]) -> None:
         slot.work = None
         self._requests_bytes -= slot.size
         if self._closing:
@@ -512,7 +423,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         self.active_at = self._now()
         try:
-            slot.parts = finish(future.result())
+            self._dispatcher.finish(slot, encode, future.result())
         except WireError as error:
             self.close(str(error))
             return
@@ -520,13 +431,16 @@ class Connection(asyncio.BufferedProtocol):
             self._limits.log.exception("kafka_request_failed peer=%s api=%s", self.peer, slot.route.api.name)
             self.close("a request failed")
             return
-        slot.done = True
-        self._broker.request_times[slot.route.api.name].observe(perf_counter() - slot.begun)
         self._send_ready()
         self._pump()
         self._settle()
+        if self._login is not None and self._login.failure is not None and not self._closing:
+            # Some clients throw away what they have received when they see the end of the connection behind it.
+            delay = 0 if slot.parts is None else _CLOSE_DELAY_SECONDS
+            asyncio.get_running_loop().call_later(delay, self.close, self._login.failure)
 
-    def _respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
+    def respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
+        """Sends a response after those to earlier requests. None: the request wants no response."""
         if not self._running:
             if parts is not None:
                 self._outbox.add(correlation_id, route.tagged_response, parts)
@@ -542,12 +456,3 @@ class Connection(asyncio.BufferedProtocol):
             slot = running.popleft()
             if slot.parts is not None:
                 self._outbox.add(slot.correlation_id, slot.route.tagged_response, slot.parts)
-
-
-def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
-    """The last part of a request's header, and a reader of the body behind it."""
-    cursor = WireReader(frame, HEADER.size)
-    client_id = cursor.nullable_string() or ""  # null counts as empty, as in Apache Kafka
-    cursor.flexible = route.flexible  # the client id has a classic length in every version
-    cursor.skip_tags()
-    return client_id, cursor

@@ -22,7 +22,6 @@ from .connection_limits import ConnectionLimits
 from .context import BrokerContext
 from .framing import SHARED_BUFFER_BYTES, FrameReader
 from .listener_context import ListenerContext, SaslContext
-from .sasl_connection import SaslConnection
 from .tls_acceptor import TlsAcceptor
 from .unauthenticated_limits import UnauthenticatedLimits
 
@@ -89,15 +88,15 @@ class KafkaListener:
         """Makes the connections of one listener."""
         settings, rules = config.security.sasl, config.security.principal_rules
         if settings is None:
-            return partial(self._new_connection, Connection, ListenerContext(broker, self.limits, config.name, rules))
+            return partial(self._new_connection, ListenerContext(broker, self.limits, config.name, rules))
         mechanisms = Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth)
         sasl = SaslContext(settings, mechanisms, self.unauthenticated, self._config.request_bytes_max)
         context = ListenerContext(broker, self.limits, config.name, rules, sasl)
-        return partial(self._new_connection, SaslConnection, context)
+        return partial(self._new_connection, context)
 
-    def _new_connection(self, kind: type[Connection], context: ListenerContext) -> Connection:
+    def _new_connection(self, context: ListenerContext) -> Connection:
         frames = FrameReader(self._read_buffer, self._config.request_bytes_max)
-        return kind(context, frames, next(self._ids))
+        return Connection(context, frames, next(self._ids))
 
     def is_connected(self, connection_id: int) -> bool:
         """True while the connection is open, as far as this side knows. Looks at every connection."""

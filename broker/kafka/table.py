@@ -23,7 +23,7 @@ class Api:
     min_version: int
     max_version: int
     pipelined: bool = False  # may begin before earlier requests of the same API on its connection are answered
-    by_hand: bool = False  # the handler decodes and encodes: `handle(frame, position, context)`, see connection.py
+    by_hand: bool = False  # the handler decodes and encodes: `handle(frame, position, context)`, see dispatch.py
     bulky: bool = False  # carries user data, which may be large
     advertised_min_version: int | None = None  # what the ApiVersions response says instead of `min_version`
 

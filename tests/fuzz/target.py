@@ -22,7 +22,7 @@ from fuzz.requests import Words
 from fuzz.visitor import REFUSED, Visitor, expected_responses
 from harness.kafka_client import KEYS, decode_response, encode, encode_header, part, request
 from harness.record_batches import record_batch
-from klamm.broker.kafka.sasl_connection import SaslConnection
+from klamm.broker.kafka.connection import Connection
 from klamm.broker.security import authorizer
 from klamm.broker.security.sasl.exchange import Login
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
@@ -107,7 +107,7 @@ class Target:
         self.listener, self.context = kafka, self.server._kafka_context
         self.listener.limits.log = _Log(self)  # type: ignore[misc,assignment]
         (acceptor,) = self.listener._servers
-        self._new_connection: Callable[[], SaslConnection] = acceptor._new_connection  # type: ignore[attr-defined]
+        self._new_connection: Callable[[], Connection] = acceptor._new_connection  # type: ignore[attr-defined]
         for command in _first_commands():
             response = await self.context.admin.submit(command, 10_000)
             assert not response.error_code, response
@@ -166,7 +166,7 @@ class Target:
 
 def log_in(visitor: Visitor, user: str) -> None:
     """Skips the messages of a login."""
-    visitor.protocol._logged_in(Login(user))
+    visitor.login._logged_in(Login(user))
 
 
 class Neighbour:

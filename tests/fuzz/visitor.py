@@ -11,7 +11,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
-from klamm.broker.kafka.sasl_connection import SaslConnection
+from klamm.broker.kafka.connection import Connection
+from klamm.broker.kafka.sasl_login import SaslLogin
 
 PRODUCE_KEY: Final = 0
 _RESPONSE: Final = struct.Struct(">ii")
@@ -26,7 +27,7 @@ Expected = tuple[int, int]
 class Visitor(asyncio.Transport):
     """What the event loop would call a transport. Give it to `connection_made`, then `send`."""
 
-    def __init__(self, protocol: SaslConnection, host: str, port: int, report_violation: Callable[[str], None]) -> None:
+    def __init__(self, protocol: Connection, host: str, port: int, report_violation: Callable[[str], None]) -> None:
         super().__init__()
         self.protocol = protocol
         self.peer = f"{host}:{port}"
@@ -77,9 +78,15 @@ class Visitor(asyncio.Transport):
         )
 
     @property
+    def login(self) -> SaslLogin:
+        """The broker's side of this client's login."""
+        assert self.protocol._login is not None
+        return self.protocol._login
+
+    @property
     def has_logged_in(self) -> bool:
         """True also if the client has begun to log in again."""
-        return self.protocol._login.is_logged_in or self.protocol._login.is_renewal
+        return self.login._state.is_logged_in or self.login._state.is_renewal
 
     def leave(self) -> None:
         """Closes the connection from this side."""

@@ -21,7 +21,7 @@ def without_check(test: str, file: str, condition: str) -> Hole:
 
 _SCRAM: Final = "broker/security/sasl/scram.py"
 _SASL_CONFIG: Final = "broker/security/sasl/config.py"
-_SASL_CONNECTION: Final = "broker/kafka/sasl_connection.py"
+_SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
 _PRODUCE: Final = "broker/kafka/handlers/produce.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "proto/transport/node_identity.py"
@@ -108,7 +108,7 @@ OF_KLAMM: Final = (
     Hole("test_controllers_vote_in_their_own_name_only", _NODES, "return sender_id", "return None"),
     Hole(
         "test_a_large_request_is_refused_until_the_login_is_done",
-        _SASL_CONNECTION,
+        _SASL_LOGIN,
         "set_limit(sasl.config.request_bytes_max",
         "set_limit(sasl.request_bytes_max",
     ),
@@ -134,7 +134,7 @@ OF_KLAMM: Final = (
     ),
     Hole(
         "test_a_produce_that_is_left_behind_needs_a_login",
-        _SASL_CONNECTION,
+        _SASL_LOGIN,
         "case LoginStep.SERVE:",
         "case LoginStep.SERVE | LoginStep.CLOSE | LoginStep.EXPIRED:",
     ),

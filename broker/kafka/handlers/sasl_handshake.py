@@ -3,7 +3,7 @@
 Answers ILLEGAL_SASL_STATE, like Apache Kafka on a PLAINTEXT listener. Clients then report a failed authentication. If
 the connection were closed, they would take it for a broken network, and go on trying.
 
-`sasl_connection.py` answers where there is SASL. It uses the same encoder, written by hand because many clients may log
+`sasl_login.py` answers where there is SASL. It uses the same encoder, written by hand because many clients may log
 in at once.
 """
 

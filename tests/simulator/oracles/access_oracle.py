@@ -68,7 +68,7 @@ class AccessOracle:
         self._rules = CommittedRules()
         self.committed = self._rules.committed
         self._host: str | None = None  # of the client whose request is being carried out
-        hooks.around(Connection, "_serve", self._serve_kafka)
+        hooks.around(Connection, "_begin", self._serve_kafka)
         hooks.around(Connection, "_finish", self._serve_kafka)
         hooks.around(BrokerService, "_start_produce", self._start_produce)
         hooks.around(BrokerService, "Fetch", self._fetch)
@@ -81,7 +81,7 @@ class AccessOracle:
 
     def _serve_kafka(self, serve: Callable[..., None], connection: Connection, *arguments: Any) -> None:
         """A request begins, or goes on after a wait."""
-        self._serve(connection._client.host, lambda: serve(connection, *arguments))
+        self._serve(connection._dispatcher.client.host, lambda: serve(connection, *arguments))
 
     def _start_produce(
         self, start: Callable[..., Any], service: BrokerService, rights: ClientPartitions, request: Any

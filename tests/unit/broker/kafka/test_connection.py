@@ -17,7 +17,7 @@ from harness.kafka_client import KafkaClient, decode_response, encode_header
 from harness.kafka_handlers import Handlers
 from harness.kafka_listener import HOST, LISTEN, Serving, handlers, run_as_a_broker_does, serving, soon
 from harness.metadata_cluster import MetadataCluster
-from klamm.broker.kafka import connection, route
+from klamm.broker.kafka import connection, dispatch, route
 from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.kafka.outbox import UnsentResponses
 from klamm.broker.kafka.table import APIS
@@ -296,9 +296,8 @@ def test_an_impossible_length_closes_the_connection(size: int, caplog: pytest.Lo
 
 
 def test_plain_requests_may_not_be_as_large_as_produces(monkeypatch: pytest.MonkeyPatch) -> None:
-    from klamm.broker.kafka import connection
 
-    monkeypatch.setattr(connection, "PLAIN_REQUEST_BYTES_MAX", 1000)
+    monkeypatch.setattr(dispatch, "PLAIN_REQUEST_BYTES_MAX", 1000)
 
     async def test(served: Serving) -> None:
         async with served.client() as client:

@@ -21,7 +21,8 @@ from harness.kafka_listener import HOST, Serving, handlers, run_as_a_broker_does
 from harness.kafka_messages import hostile
 from harness.metadata_cluster import MetadataCluster
 from kafka.net.sasl.scram import ScramClient
-from klamm.broker.kafka import sasl_connection, unauthenticated_limits
+from klamm.broker.kafka import sasl_login, unauthenticated_limits
+from klamm.broker.kafka.connection import Connection
 from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
@@ -342,7 +343,7 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
         begun: list[int] = []
 
         def note(request: Any, context: Any) -> Any:
-            begun.append(sum(each._exchange is not None for each in served.listener.limits.connections))  # type: ignore[attr-defined]
+            begun.append(sum(each._login._exchange is not None for each in served.listener.limits.connections))  # type: ignore[attr-defined]
             return context.schema.HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
 
         with handlers(heartbeat=note):
@@ -445,7 +446,7 @@ def test_logins_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch
 def test_an_unauthenticated_connection_has_only_a_few_requests() -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
-            for _ in range(sasl_connection.REQUESTS_BEFORE_LOGIN_MAX):
+            for _ in range(sasl_login.REQUESTS_BEFORE_LOGIN_MAX):
                 client.send_frame(struct.pack(">hhih", 18, 99, 7, -1))
                 await client.receive_frame()
             client.send_frame(struct.pack(">hhih", 18, 99, 7, -1))
@@ -461,7 +462,7 @@ def test_little_is_read_at_once_before_the_login() -> None:
         async with served.client() as client:
             await soon(lambda: served.listener.limits.connections)
             (connection,) = served.listener.limits.connections
-            assert isinstance(connection, sasl_connection.SaslConnection)
+            assert isinstance(connection, Connection)
             assert len(connection.get_buffer(-1)) <= 4096
             await log_in(client)
             assert len(connection.get_buffer(-1)) > 4096

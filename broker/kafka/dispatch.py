@@ -1,0 +1,244 @@
+"""The one place where a request meets its handler: header, route, handler call, metering.
+
+A request ends in one of four ways: with a response, with a response that comes later (a `Slot`), with none (acks=0), or
+with a `WireError`, which closes the connection. When a request may begin, and in which order responses leave, is
+decided in `connection.py`; whether it is allowed before a login, in `sasl_login.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import struct
+from collections.abc import Callable
+from functools import partial
+from time import perf_counter
+from typing import Any, Final, NamedTuple, Never, Protocol
+
+from ...proto.kafka_types import UnservedVersionError, WireError, WireReader
+from ..security.identity import ClientIdentity
+from .client_library import BegunTransaction, ClientLibrary, library_of
+from .context import RequestContext
+from .listener_context import ListenerContext
+from .route import API_VERSIONS_KEY, PLAIN_REQUEST_BYTES_MAX, Deferred, Parts, Route, encoded_response, find_route
+from .table import APIS
+from .throttling import Throttled, metered
+
+HEADER: Final = struct.Struct(">hhi")
+"""API key, version, correlation id."""
+_KNOWN_HEADER_BYTES_MAX: Final = 256
+
+Encode = Callable[[Any], Parts | None]
+"""Makes a response from the result that a request has waited for. None: the request wants no response."""
+
+
+class Slot:
+    """A request that has begun: its response is sent once all requests ahead of it are answered."""
+
+    __slots__ = ("begun", "correlation_id", "done", "parts", "route", "size", "work")
+
+    def __init__(self, correlation_id: int, route: Route, size: int, begun: float = 0.0) -> None:
+        self.size = size  # the bytes of the request that stay in memory until it is done
+        self.begun = begun  # by perf_counter; only needed while `work` is awaited
+        self.correlation_id = correlation_id
+        self.route = route
+        self.work: asyncio.Future[Any] | None = None
+        self.parts: Parts | None = None  # still None when done: the request wants no response
+        self.done = False
+
+
+class Responder(Throttled, Protocol):
+    """What a dispatcher needs of a connection."""
+
+    def respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
+        """Sends a response after those to earlier requests. None: the request wants no response."""
+
+    def respond_later(self, slot: Slot, work: asyncio.Future[Any], encode: Encode) -> None:
+        """Keeps the request's place, and calls `Dispatcher.finish` when `work` is done."""
+
+
+class _Header(NamedTuple):
+    """The decoded header of the previous request, with its bytes except for the correlation id."""
+
+    key_and_version: bytes
+    rest: bytes
+    route: Route
+    context: RequestContext
+    position: int  # where the body begins
+
+
+class Dispatcher:
+    """Calls the handlers for one connection.
+
+    It keeps no reference to the connection. In a reference cycle, the buffers of a closed connection would stay in
+    memory until the next garbage collection.
+    """
+
+    __slots__ = (
+        "_begun",
+        "_broker",
+        "_client_host",
+        "_connection_id",
+        "_last_header",
+        "_library",
+        "_listener_name",
+        "_opened_ms",
+        "client",
+    )
+
+    def __init__(self, listener: ListenerContext, connection_id: int, client: ClientIdentity, address: str) -> None:
+        """`address` is the client's IP address, as the socket reports it."""
+        self._broker = listener.broker
+        self._listener_name = listener.name
+        self._connection_id = connection_id
+        self._client_host = f"/{address}"
+        self._opened_ms = self._broker.clock.monotonic_ms()
+        self._last_header: _Header | None = None
+        self._library = ClientLibrary.OTHER
+        self._begun = BegunTransaction()
+        self.client = client
+
+    @property
+    def has_seen_header(self) -> bool:
+        """True if the client is known to speak Kafka's protocol."""
+        return self._last_header is not None
+
+    def logged_in(self, user: str) -> None:
+        """Serves further requests as this user, with nothing that was remembered for the previous identity."""
+        self.client = ClientIdentity(f"User:{user}", self.client.host)
+        self._last_header = None
+
+    def dispatch(self, frame: bytearray, connection: Responder) -> None:
+        """Serves one request, and gives its response to `connection`.
+
+        :raises WireError: the request is malformed or not supported, or its handler wants the connection closed.
+        """
+        if len(frame) < HEADER.size:
+            raise WireError(f"a request of {len(frame)} bytes has no header")
+        key, version, correlation_id = HEADER.unpack_from(frame)
+        last = self._last_header
+        # Most requests begin with the same bytes as the one before, except for the correlation id.
+        if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER.size):
+            route, context, position = last.route, last.context, last.position
+        else:
+            found = _find_route_or_respond(key, version, correlation_id, connection)
+            if found is None:
+                return
+            route = found
+            context, position = self._read_header(frame, route)
+        if len(frame) > PLAIN_REQUEST_BYTES_MAX and not route.api.bulky:
+            raise WireError(f"{route.api.name} request of {len(frame)} bytes")
+        begun = perf_counter()
+        result = self._call_handler(route, frame, position, context)
+        if self._broker.quotas.are_set:
+            result = metered(connection, route, context, len(frame), begun, result)
+        self._deliver(connection, correlation_id, route, result, len(frame), begun)
+
+    def finish(self, slot: Slot, encode: Encode, result: Any) -> None:
+        """Puts the response into the slot of a request that has waited. :raises WireError: see `dispatch`."""
+        slot.parts = encode(result)
+        slot.done = True
+        self._broker.request_times[slot.route.api.name].observe(perf_counter() - slot.begun)
+
+    # --- requests of a login: quotas belong to users, so none applies yet ------------------------------------
+
+    def dispatch_login(
+        self, frame: bytearray, connection: Responder, handle: Callable[[Route, bytearray], Any]
+    ) -> None:
+        """Like `dispatch`, with the login's own handler. That returns an encoded response, or an awaitable of one."""
+        key, version, correlation_id = HEADER.unpack_from(frame)
+        route = _find_route_or_respond(key, version, correlation_id, connection)
+        if route is not None:
+            begun = perf_counter()
+            self._deliver(connection, correlation_id, route, handle(route, frame), len(frame), begun)
+
+    def dispatch_bare_token(self, frame: bytearray, connection: Responder, response: Deferred) -> None:
+        """Counts a token without a request around it (SaslHandshake version 0) as a SaslAuthenticate request."""
+        self._deliver(connection, 0, _BARE_TOKEN, response, len(frame), perf_counter())
+
+    def api_versions(self, route: Route, frame: bytearray) -> bytes:
+        """The encoded response to ApiVersions, the only request with an ordinary handler before a login."""
+        context, position = self._read_header(frame, route)
+        response: bytes = self._call_handler(route, frame, position, context)
+        return response
+
+    # --- the steps -------------------------------------------------------------------------------------------
+
+    def _read_header(self, frame: bytearray, route: Route) -> tuple[RequestContext, int]:
+        """The context for the handler, and the position of the request's body."""
+        client_id, body = read_client_id(frame, route)
+        context = RequestContext(
+            self._broker,
+            self.client,
+            route.version,
+            client_id,
+            self._client_host,
+            route.schema,
+            self._connection_id,
+            self._opened_ms,
+            self._listener_name,
+            self._library,
+            self._begun,
+        )
+        position = body.position
+        if position <= _KNOWN_HEADER_BYTES_MAX:
+            rest = bytes(frame[HEADER.size : position])
+            self._last_header = _Header(bytes(frame[:4]), rest, route, context, position)
+        return context, position
+
+    def _call_handler(self, route: Route, frame: bytearray, position: int, context: RequestContext) -> Any:
+        """Does the work of a request. Nothing has changed before this call, and nothing is sent until `_deliver`."""
+        if route.read is None:  # the handler has a codec of its own
+            return route.handle(frame, position, context)
+        request = route.read(frame, position)[0]
+        if route.api.key == API_VERSIONS_KEY:
+            self._library = library_of(request, route.version)
+        return route.handle(request, context)
+
+    def _deliver(
+        self, connection: Responder, correlation_id: int, route: Route, result: Any, size: int, begun: float
+    ) -> None:
+        """Hands on the result of a handler that was called at `begun`: a response, or an awaitable of one."""
+        if route.read is None:
+            if type(result) is Deferred:
+                slot = Slot(correlation_id, route, size if result.holds_frame else 0, begun)
+                connection.respond_later(slot, result.future, result.finish)
+                return
+            connection.respond(correlation_id, route, result)
+        elif type(result) is not bytes and inspect.isawaitable(result):  # the second test is slow if it fails
+            slot = Slot(correlation_id, route, size, begun)
+            connection.respond_later(slot, asyncio.ensure_future(result), partial(encoded_response, route))
+            return
+        else:
+            connection.respond(correlation_id, route, encoded_response(route, result))
+        self._broker.request_times[route.api.name].observe(perf_counter() - begun)
+
+
+def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
+    """The last part of a request's header, and a reader of the body behind it."""
+    cursor = WireReader(frame, HEADER.size)
+    client_id = cursor.nullable_string() or ""  # null counts as empty, as in Apache Kafka
+    cursor.flexible = route.flexible  # the client id has a classic length in every version
+    cursor.skip_tags()
+    return client_id, cursor
+
+
+def _find_route_or_respond(key: int, version: int, correlation_id: int, connection: Responder) -> Route | None:
+    """Like `find_route`. ApiVersions in an unsupported version has no route, but gets a response: the supported
+    versions, in version 0 (KIP-511)."""
+    try:
+        return find_route(key, version)
+    except UnservedVersionError:
+        if key != API_VERSIONS_KEY:
+            raise
+    from .handlers.api_versions import unsupported_version
+
+    connection.respond(correlation_id, find_route(API_VERSIONS_KEY, 0), (unsupported_version(),))
+    return None
+
+
+def _never(*_: object) -> Never:
+    raise AssertionError("a bare token has no handler")
+
+
+_BARE_TOKEN: Final = Route(APIS[36], 0, flexible=False, tagged_response=False, handle=_never)
