@@ -1,18 +1,30 @@
-"""The partitions on this broker, as far as one client may use them.
+"""The partitions on this broker, as far as one client may use them. Both listeners produce and fetch through here.
 
-Rights are checked at each request, and again when a fetch has waited for records. Producing and fetching must stay
-fast, so the topics that were allowed are remembered here, until the rules of access change.
+Rights are checked at each append and each read, so also when a fetch reads again after a wait (rule 29). Producing and
+fetching must stay fast, so the topics that were allowed are remembered here, until the rules of access change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+import asyncio
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...cluster.security.acls import Operation, ResourceType
+from ...cluster.topic_config import INTERNAL_TOPICS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, LeaderEpoch, TopicPartition
-from ..replication.partition_request import EpochEndOffsetOutcome, ListOffsetOutcome, ProduceOutcome
+from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
+from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
+from ..replication.partition_request import (
+    EpochEndOffsetOutcome,
+    Fetch,
+    FetchOutcome,
+    ListOffsetOutcome,
+    PartitionProduce,
+    ProduceOutcome,
+)
 from ..replication.record_deletion import RecordDeletion, RecordDeletionOutcome
 from ..replication.transactions.verification import ProducerTransaction
 
@@ -24,14 +36,23 @@ if TYPE_CHECKING:
 
 NAMES_MAX: Final = 10_000
 """Remembered names of one kind for each client."""
+WAIT_MS_MAX: Final = 300_000
+"""The longest that a produce waits for replicas, or a fetch for records."""
+
+_FLAGS_POSITION: Final = 22
+"""In a batch: the low byte of its attributes."""
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 _REFUSED: Final = ProduceOutcome(_TOPIC, _TOPIC.message)
 _ID: Final = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 _REFUSED_ID: Final = ProduceOutcome(_ID, _ID.message)
+_NO_TRANSACTIONAL_ID: Final = ProduceOutcome(_ID, "the batch is transactional, but the request has no transactional id")
+NOT_READABLE: Final = FetchOutcome(_TOPIC, _TOPIC.message)
+
+_Outcome = TypeVar("_Outcome")
 
 
 class ClientPartitions:
-    """Has the methods of `ReplicaManager` that clients may call."""
+    """Has the methods of `ReplicaManager`, `Appender` and `Reader` that clients may call."""
 
     __slots__ = ("_client", "_readable", "_replicas", "_rules", "_transactional_ids", "_writable")
 
@@ -51,26 +72,100 @@ class ClientPartitions:
             self._readable, self._writable, self._transactional_ids = set(), set(), set()
         return rules is not None
 
-    def produce_error(self, topic: str, transaction: ProducerTransaction | None) -> ProduceOutcome | None:
-        """The outcome for batches that the client may not append; None if it may.
+    # --- produce ---------------------------------------------------------------------------------------------
 
-        A batch can be transactional only if the request names a transactional id that the client may write with
-        (CVE-2018-17196).
+    def append(
+        self,
+        batches: Sequence[PartitionProduce | ProduceOutcome],
+        acks: int,
+        timeout_ms: int,
+        transaction: ProducerTransaction | None = None,
+        is_tool: bool = False,
+    ) -> tuple[list[ProduceOutcome] | asyncio.Future[list[ProduceOutcome]], list[PartitionProduce]]:
+        """Appends the batches that the client may write, now and in order. See `Appender.append`.
+
+        Returns an outcome for every batch, or a future of them, and the batches that were admitted.
+
+        :param batches: an outcome stands for a batch that the listener has refused already
+        :param is_tool: see `produce_error`
+        """
+        admitted: list[PartitionProduce] = []
+        refused: dict[int, ProduceOutcome] = {}
+        for batch in batches:
+            if isinstance(batch, ProduceOutcome):
+                refused[len(admitted) + len(refused)] = batch
+                continue
+            refusal = self.produce_error(batch.topic, transaction, is_tool)
+            if refusal is None:
+                refusal = transaction_error(batch.records, transaction)
+            if refusal is None and is_tool and batch.topic in INTERNAL_TOPICS:
+                refusal = _internal_batch_error(batch.records)
+            if refusal is None:
+                admitted.append(batch)
+            else:
+                refused[len(admitted) + len(refused)] = refusal
+        if not 0 <= timeout_ms <= WAIT_MS_MAX:
+            timeout_ms = limit_wait(timeout_ms)
+        outcomes = self._replicas.appender.append(admitted, acks, timeout_ms, transaction)
+        if not refused:
+            return outcomes, admitted
+        if isinstance(outcomes, list):
+            return with_refused(outcomes, refused), admitted
+        return _later_with_refused(outcomes, refused), admitted
+
+    def produce_error(
+        self, topic: str, transaction: ProducerTransaction | None, is_tool: bool = False
+    ) -> ProduceOutcome | None:
+        """The outcome for all batches of a topic that the client may not write to; None if it may.
 
         :param topic: "" if this broker does not know the topic's id yet. Nothing can be appended then, and the client
             must hear that, not that it lacks a right: it would give up.
+        :param is_tool: the client says that it is one of Kafka's tools, which write to internal topics. That proves
+            nothing, so it also needs a right. Otherwise only coordinators write there.
         """
-        if not self._are_checked():
+        if self._are_checked():
+            if transaction is not None and transaction.transactional_id not in self._transactional_ids:
+                if self._client.transactional_id_error(Operation.WRITE, transaction.transactional_id):
+                    return _REFUSED_ID
+                _remember(self._transactional_ids, transaction.transactional_id)
+            if topic and topic not in self._writable:
+                if not self._client.may(Operation.WRITE, ResourceType.TOPIC, topic):
+                    return _REFUSED
+                _remember(self._writable, topic)
+        if topic not in INTERNAL_TOPICS or (
+            is_tool and self._client.may(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+        ):
             return None
-        if transaction is not None and transaction.transactional_id not in self._transactional_ids:
-            if self._client.transactional_id_error(Operation.WRITE, transaction.transactional_id):
-                return _REFUSED_ID
-            _remember(self._transactional_ids, transaction.transactional_id)
-        if topic and topic not in self._writable:
-            if not self._client.may(Operation.WRITE, ResourceType.TOPIC, topic):
-                return _REFUSED
-            _remember(self._writable, topic)
-        return None
+        return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
+
+    def holds(self, admitted: Sequence[PartitionProduce], transaction: ProducerTransaction | None = None) -> bool:
+        """See `Appender.holds`."""
+        return self._replicas.appender.holds(admitted, transaction)
+
+    def wait_for_capacity(
+        self, batches: Iterable[PartitionProduce], *, is_transactional: bool
+    ) -> Awaitable[None] | None:
+        """What to await before `append`, or None. For a listener that does not limit the memory of its requests."""
+        return self._replicas.appender.wait_for_capacity(batches, is_transactional=is_transactional)
+
+    # --- fetch -----------------------------------------------------------------------------------------------
+
+    def read(self, fetch: Fetch) -> list[FetchOutcome]:
+        """See `Reader.read`. The outcome is `NOT_READABLE` for partitions that the client may not read now."""
+        refused: dict[int, FetchOutcome] = {}
+        if self._are_checked():
+            for place, partition in enumerate(fetch.partitions):
+                if partition.topic not in self._readable and not self.may_read(partition.topic):
+                    refused[place] = NOT_READABLE
+        if not refused:
+            return self._replicas.reader.read(fetch)
+        readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
+        first = fetch.first % len(readable) if readable else 0
+        return with_refused(self._replicas.reader.read(replace(fetch, partitions=readable, first=first)), refused)
+
+    def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
+        """None if the outcomes of `read` can be sent at once. Otherwise a future that is done when to `read` again."""
+        return self._replicas.reader.wait_for_records(fetch, outcomes)
 
     def may_read(self, topic: str) -> bool:
         if not self._are_checked() or topic in self._readable:
@@ -79,6 +174,8 @@ class ClientPartitions:
             return False
         _remember(self._readable, topic)
         return True
+
+    # --- offsets, producers, deletion ------------------------------------------------------------------------
 
     async def list_offset(
         self,
@@ -125,6 +222,47 @@ class ClientPartitions:
             next(outcomes) if each.topic_partition.topic in allowed else RecordDeletionOutcome(_TOPIC)
             for each in deletions
         ]
+
+
+def transaction_error(records: Buffer, transaction: ProducerTransaction | None) -> ProduceOutcome | None:
+    """Refuses a transactional batch in a request without a transactional id.
+
+    There would be nothing to check rights for, and producer ids can be guessed (CVE-2018-17196).
+    """
+    if transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG:
+        return _NO_TRANSACTIONAL_ID
+    return None
+
+
+def _internal_batch_error(records: Buffer) -> ProduceOutcome | None:
+    """Refuses slow-to-check batches for internal topics: the records of coordinators must not wait behind them."""
+    header = parse_header(records)
+    if header.compression or header.record_count > IN_LINE_RECORDS_MAX:
+        limit = f"an internal topic takes uncompressed batches of at most {IN_LINE_RECORDS_MAX} records"
+        return ProduceOutcome(ErrorCode.INVALID_RECORD, limit)
+    return None
+
+
+def limit_wait(wait_ms: int) -> int:
+    """How long the broker waits if a client asks for this time."""
+    return max(0, min(wait_ms, WAIT_MS_MAX))
+
+
+def with_refused(outcomes: Sequence[_Outcome], refused: Mapping[int, _Outcome]) -> list[_Outcome]:
+    """The outcomes of a whole request. `refused` has those of the partitions that were left out, by their places."""
+    rest = iter(outcomes)
+    return [refused[place] if place in refused else next(rest) for place in range(len(outcomes) + len(refused))]
+
+
+def _later_with_refused(
+    appended: asyncio.Future[list[ProduceOutcome]], refused: Mapping[int, ProduceOutcome]
+) -> asyncio.Future[list[ProduceOutcome]]:
+    async def merge() -> list[ProduceOutcome]:
+        return with_refused(await appended, refused)
+
+    merged = asyncio.ensure_future(merge())
+    merged.add_done_callback(lambda _: appended.cancel())  # a task that is cancelled before it runs would not do it
+    return merged
 
 
 def _remember(names: set[str], name: str) -> None:

@@ -10,11 +10,13 @@ from ...cluster.image import MetadataImage
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
 from ..membership.commands import AdminCommands
 from ..security.authorizer import Authorizer
+from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from .client import Client
 from .commands import ClientCommands
 from .groups import ClientGroups
 from .partitions import ClientPartitions
+from .throttle import ClientThrottle
 from .transactions import ClientTransactions
 
 if TYPE_CHECKING:
@@ -41,6 +43,9 @@ class BrokerParts(Protocol):
 
     @property
     def marker_writer(self) -> MarkerWriter: ...
+
+    @property
+    def quotas(self) -> ClientQuotas: ...
 
     @property
     def replica_manager(self) -> ReplicaManager: ...
@@ -77,9 +82,9 @@ class ClientView:
 
     @property
     def commands(self) -> ClientCommands:
-        return ClientCommands(self.broker.admin, self.rights, self.called, self._throttle)
+        return ClientCommands(self.broker.admin, self.rights, self.called, self._set_throttle_ms)
 
-    def _throttle(self, pause_ms: int) -> None:
+    def _set_throttle_ms(self, pause_ms: int) -> None:
         self.throttle_ms = pause_ms
 
     @property
@@ -92,6 +97,12 @@ class ClientView:
         if self._partitions is None:
             self._partitions = ClientPartitions(self.broker.replica_manager, self.rights)
         return self._partitions
+
+    @property
+    def throttle(self) -> ClientThrottle | None:
+        """What slows the client down if it exceeds its quotas; None if the cluster has none."""
+        quotas = self.broker.quotas
+        return ClientThrottle(quotas, self.client.user, self.called) if quotas.are_set else None
 
     @property
     def transactions(self) -> ClientTransactions:

@@ -22,7 +22,7 @@ from .context import RequestContext
 from .listener_context import ListenerContext
 from .route import API_VERSIONS_KEY, PLAIN_REQUEST_BYTES_MAX, Deferred, Parts, Route, encoded_response, find_route
 from .table import APIS
-from .throttling import Throttled, metered
+from .throttling import metered
 
 HEADER: Final = struct.Struct(">hhi")
 """API key, version, correlation id."""
@@ -47,7 +47,7 @@ class Slot:
         self.done = False
 
 
-class Responder(Throttled, Protocol):
+class Responder(Protocol):
     """What a dispatcher needs of a connection."""
 
     def respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
@@ -55,6 +55,9 @@ class Responder(Throttled, Protocol):
 
     def respond_later(self, slot: Slot, work: asyncio.Future[Any], encode: Encode) -> None:
         """Keeps the request's place, and calls `Dispatcher.finish` when `work` is done."""
+
+    def throttle(self, pause_ms: int) -> None:
+        """Reads nothing and begins no more requests for this time. Responses still go out."""
 
 
 class _Header(NamedTuple):

@@ -97,12 +97,13 @@ class _Meter:
     def answered(self, parts: Parts | None) -> Parts | None:
         """Counts the request, and pauses the connection if it was too much. None: the client wants no response."""
         context, key = self._context, self._route.api.key
-        quotas, user, client_id = context.broker.quotas, context.client.user, context.client_id
-        pause_ms = max(context.take_throttle_ms(), quotas.pause_for_time(user, client_id, self._seconds))
-        if key == PRODUCE_KEY:
-            pause_ms = max(pause_ms, quotas.pause_for_produced(user, client_id, self._size))
-        elif key == FETCH_KEY and parts is not None:
-            pause_ms = max(pause_ms, quotas.pause_for_fetched(user, client_id, sum(map(len, parts))))
+        pause_ms, throttle = context.take_throttle_ms(), context.throttle
+        if throttle is not None:  # the last quota may have been removed while the request waited
+            pause_ms = max(pause_ms, throttle.pause_for_time(self._seconds))
+            if key == PRODUCE_KEY:
+                pause_ms = max(pause_ms, throttle.pause_for_produced(self._size))
+            elif key == FETCH_KEY and parts is not None:
+                pause_ms = max(pause_ms, throttle.pause_for_fetched(sum(map(len, parts))))
         if not pause_ms:
             return parts
         self._connection.throttle(pause_ms)

@@ -9,7 +9,7 @@ Followers have their own path: see `streams/leader_session.py`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from ...cluster.clock import Clock
@@ -41,32 +41,6 @@ class Reader:
     def close(self) -> None:
         """Answers all waiting requests."""
         self._timer.close()
-
-    async def fetch(
-        self,
-        requests: Sequence[PartitionFetch],
-        max_wait_ms: int,
-        min_bytes: int,
-        max_bytes: int,
-        read_committed: bool = False,
-        admit: Callable[[], Awaitable[None]] | None = None,
-    ) -> list[FetchOutcome]:
-        """Reads what the consumer may see. Waits for `min_bytes` of that, unless there is something else to report.
-
-        `admit` is awaited before each read, so that a caller can be held back before records take up memory.
-        """
-        fetch = Fetch(requests, max_wait_ms, min_bytes, max_bytes, read_committed)
-        if admit is not None:
-            await admit()
-        outcomes = self.read(fetch)
-        records_arrived = self.wait_for_records(fetch, outcomes)
-        if records_arrived is None:
-            return outcomes
-        del outcomes  # free their memory while this waits: they are read again later
-        await records_arrived
-        if admit is not None:
-            await admit()
-        return self.read(fetch)
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """None if `outcomes` can be sent at once. Otherwise a future that is done when it is time to read again."""

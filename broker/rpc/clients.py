@@ -19,7 +19,6 @@ from ..transactions.marker_writer import MarkerWriter
 from .errors import Context
 from .logins import GrpcLogins
 from .peer import client_host, client_id
-from .throttling import ClientThrottle
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +32,7 @@ class ServedParts:
     replica_manager: ReplicaManager
     transactions: TransactionCoordinator
     quotas: ClientQuotas
-    logins: GrpcLogins | None = None  # None: nobody is asked who he is
+    logins: GrpcLogins | None = None  # None: clients need not log in
 
     @property
     def image(self) -> Callable[[], MetadataImage]:
@@ -48,7 +47,3 @@ class ServedParts:
         client = ClientView(self, identity)
         client.called = client_id(context)
         return client
-
-    def throttle(self, client: ClientView) -> ClientThrottle | None:
-        """What slows the client down if it has exceeded its quotas; None if the cluster has none."""
-        return ClientThrottle(self.quotas, client) if self.quotas.are_set else None

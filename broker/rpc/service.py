@@ -1,6 +1,6 @@
 """Service Broker of proto/broker.proto: the calls that produce, fetch and describe.
 
-It decodes requests, serves them from the replica manager or the metadata image, and encodes the responses. It has no
+It decodes requests, serves them through `access/` or from the metadata image, and encodes the responses. It has no
 rules of its own. The administrative calls are in admin.py, those for consumer groups in groups.py.
 """
 
@@ -14,7 +14,6 @@ from typing import Final
 
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation
-from ...cluster.topic_config import is_internal_topic
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (
@@ -26,12 +25,13 @@ from ...proto.identifiers import (
     TopicPartition,
     optional_topic_id,
 )
-from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header
 from ...proto.transport.login_metadata import STREAM_ACCEPTED
-from ..access.partitions import ClientPartitions
+from ..access.partitions import ClientPartitions, limit_wait
+from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
 from ..membership.producer_ids import ProducerIds
+from ..replication.partition_request import Fetch as ReplicaFetch
 from ..replication.partition_request import (
     FetchOutcome,
     ListOffsetOutcome,
@@ -55,7 +55,7 @@ from .metadata_description import MetadataDescriptions
 from .produce_stream import ProduceStream
 from .response_budget import ResponseBudget
 from .security import SecurityCalls
-from .throttling import ClientThrottle, while_logged_in
+from .throttling import while_logged_in
 from .transactions import TransactionCalls
 
 PRODUCE_REQUESTS_IN_FLIGHT_MAX: Final = 256
@@ -64,18 +64,11 @@ FETCH_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
 UNREAD_FETCH_BYTES_MAX: Final = FETCH_BYTES_MAX
 """A connection with more unread responses must read them before it may fetch again. gRPC keeps about three copies of
 each."""
-WAIT_MS_MAX: Final = 300_000
 
 _WITH_LEADER_HINT: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 _LEAVING_SECONDS: Final = 2.0
 """For a client to leave a stream by itself. If the broker ends it while the client writes, responses can get lost."""
 _ALLOWED_ACKS: Final = (-1, 0, 1)
-_NO_TRANSACTIONAL_ID: Final = ProduceOutcome(
-    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-    "the batch is transactional, but the request has no transactional id",
-)
-"""Without an id there is nothing to ask rights for, and producer ids can be guessed (CVE-2018-17196)."""
-_NOT_READABLE: Final = FetchOutcome(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TOPIC_AUTHORIZATION_FAILED.message)
 
 
 def _leader_epoch(number: int) -> LeaderEpoch | None:
@@ -92,24 +85,29 @@ def _produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProdu
     )
 
 
-def _refusal(rights: ClientPartitions, topic: str, transaction: ProducerTransaction | None) -> ProduceOutcome | None:
-    """The outcome for a topic that the client may not write to. Only coordinators write to internal topics."""
-    refusal = rights.produce_error(topic, transaction)
-    if refusal is None and is_internal_topic(topic):
-        refusal = ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
-    return refusal
+def _wait_for_capacity(partitions: ClientPartitions, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
+    return partitions.wait_for_capacity(
+        map(_produce_of, request.partitions), is_transactional=bool(request.transactional_id)
+    )
 
 
-def _is_transactional(records: Buffer) -> bool:
-    return len(records) >= HEADER_SIZE and parse_header(records).is_transactional
-
-
-async def _with_refused(
-    refused: Sequence[ProduceOutcome | None], produced: Awaitable[Sequence[ProduceOutcome]]
-) -> Sequence[ProduceOutcome]:
-    """Puts the outcomes of the other batches between those that were refused."""
-    outcomes = iter(await produced)
-    return [next(outcomes) if refusal is None else refusal for refusal in refused]
+def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
+    partitions = [
+        PartitionFetch(
+            topic=partition.topic,
+            topic_id=optional_topic_id(partition.topic_id),
+            partition=partition.partition,
+            current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
+            fetch_offset=Offset(partition.fetch_offset),
+            partition_max_bytes=max(0, partition.partition_max_bytes),
+            last_fetched_epoch=_leader_epoch(partition.last_fetched_epoch),
+        )
+        for partition in request.partitions
+    ]
+    read_committed = request.isolation_level == broker_pb2.READ_COMMITTED
+    return ReplicaFetch(
+        partitions, limit_wait(request.max_wait_ms), max(0, request.min_bytes), max_bytes, read_committed
+    )
 
 
 class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer):
@@ -131,7 +129,6 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         self._parts = ServedParts(
             commands, authorizer, groups, marker_writer, replica_manager, transactions, quotas, logins
         )
-        self._replica_manager = replica_manager
         self._producer_ids = producer_ids
         self._descriptions = MetadataDescriptions()
         self._unread = ResponseBudget(UNREAD_FETCH_BYTES_MAX)
@@ -199,46 +196,36 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         self, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
     ) -> Awaitable[None] | None:
         """What must be waited for before a request begins: the client's quota, and then memory for its batches."""
-        throttle = self._parts.throttle(client)
-        return self._memory_for(request) if throttle is None else self._turn_and_memory(throttle, context, request)
+        throttle = client.throttle
+        if throttle is None:
+            return _wait_for_capacity(client.partitions, request)
+        return self._turn_and_memory(throttle, client.partitions, context, request)
 
     async def _turn_and_memory(
-        self, throttle: ClientThrottle, context: Context, request: broker_pb2.ProduceRequest
+        self,
+        throttle: ClientThrottle,
+        partitions: ClientPartitions,
+        context: Context,
+        request: broker_pb2.ProduceRequest,
     ) -> None:
         turn = throttle.before_produce(context.peer(), request.ByteSize())
         await while_logged_in(turn, partial(self._parts.seen_by, context))
-        memory = self._memory_for(request)
+        memory = _wait_for_capacity(partitions, request)
         if memory is not None:
             await memory
 
-    def _memory_for(self, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
-        return self._replica_manager.appender.wait_for_capacity(
-            map(_produce_of, request.partitions), is_transactional=bool(request.transactional_id)
-        )
-
     def _start_produce(
-        self, rights: ClientPartitions, request: broker_pb2.ProduceRequest
+        self, partitions: ClientPartitions, request: broker_pb2.ProduceRequest
     ) -> Awaitable[Sequence[ProduceOutcome]]:
         """Appends at once, in the order of the calls. The result waits for the replicas."""
         transaction = ProducerTransaction(request.transactional_id) if request.transactional_id else None
-        refused: list[ProduceOutcome | None] = []
-        allowed: list[PartitionProduce] = []
-        for partition in request.partitions:
-            refusal = _refusal(rights, partition.topic, transaction)
-            if refusal is None:
-                produce = _produce_of(partition)
-                if transaction is None and _is_transactional(produce.records):
-                    refusal = _NO_TRANSACTIONAL_ID
-                else:
-                    allowed.append(produce)
-            refused.append(refusal)
-        produced = self._replica_manager.appender.produce(
-            allowed,
-            acks=request.acks,
-            timeout_ms=max(0, min(request.timeout_ms, WAIT_MS_MAX)),
-            transaction=transaction,
-        )
-        return produced if len(allowed) == len(refused) else _with_refused(refused, produced)
+        batches = [_produce_of(partition) for partition in request.partitions]
+        outcomes, _ = partitions.append(batches, request.acks, request.timeout_ms, transaction)
+        if not isinstance(outcomes, list):
+            return outcomes
+        done: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
+        done.set_result(outcomes)
+        return done
 
     def _produce_response(
         self, request: broker_pb2.ProduceRequest, outcomes: Sequence[ProduceOutcome]
@@ -265,43 +252,17 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
                 context, ErrorCode.INVALID_REQUEST, f"a request may name {PARTITIONS_PER_REQUEST_MAX} partitions"
             )
         client = self._parts.seen_by(context)
-        peer, rights, throttle = context.peer(), client.partitions, self._parts.throttle(client)
+        peer, throttle = context.peer(), client.throttle
         max_bytes = max(0, min(request.max_bytes, FETCH_BYTES_MAX))
         if throttle is not None:
             max_bytes = await throttle.before_fetch(peer, max_bytes)
-        readable = [rights.may_read(partition.topic) for partition in request.partitions]
-        fetched = await self._replica_manager.reader.fetch(
-            [
-                PartitionFetch(
-                    topic=partition.topic,
-                    topic_id=optional_topic_id(partition.topic_id),
-                    partition=partition.partition,
-                    current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
-                    fetch_offset=Offset(partition.fetch_offset),
-                    partition_max_bytes=max(0, partition.partition_max_bytes),
-                    last_fetched_epoch=_leader_epoch(partition.last_fetched_epoch),
-                )
-                for partition, is_readable in zip(request.partitions, readable, strict=True)
-                if is_readable
-            ],
-            max_wait_ms=max(0, min(request.max_wait_ms, WAIT_MS_MAX)) if all(readable) else 0,
-            min_bytes=max(0, request.min_bytes),
-            max_bytes=max_bytes,
-            read_committed=request.isolation_level == broker_pb2.READ_COMMITTED,
-            admit=lambda: self._unread.admit(peer),
-        )
-        rest = iter(fetched)
-        # Asked again: the client may have lost a right while it waited.
-        outcomes = [
-            outcome if outcome is not None and rights.may_read(partition.topic) else _NOT_READABLE
-            for partition, outcome in zip(
-                request.partitions, (next(rest) if is_readable else None for is_readable in readable), strict=True
-            )
-        ]
+        outcomes = await self._read(client.partitions, _fetch_of(request, max_bytes), peer)
+        if throttle is not None:
+            outcomes = throttle.sendable(peer, outcomes)
         size_bytes = sum(len(outcome.records) for outcome in outcomes)
-        if throttle is not None and not throttle.may_send(peer, size_bytes):
-            outcomes, size_bytes = [outcome.without_records() for outcome in outcomes], 0
         if size_bytes:
+            if throttle is not None:
+                throttle.pause_for_fetched(size_bytes)  # the next `before_fetch` waits for it
             self._unread.hold(peer, size_bytes)
             # The stubs require a class, but grpc accepts any function.
             context.add_done_callback(lambda _: self._unread.release(peer, size_bytes))  # type: ignore[arg-type]
@@ -309,6 +270,18 @@ class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
             self._add_response(response, partition, outcome)
         return response
+
+    async def _read(self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str) -> Sequence[FetchOutcome]:
+        """Reads, and again after a wait for records. Each time, the connection must first be within its budget."""
+        await self._unread.admit(peer)
+        outcomes = partitions.read(fetch)
+        waiting = partitions.wait_for_records(fetch, outcomes)
+        if waiting is None:
+            return outcomes
+        del outcomes  # frees their memory during the wait
+        await waiting
+        await self._unread.admit(peer)
+        return partitions.read(fetch)
 
     def _add_response(
         self, response: broker_pb2.FetchResponse, partition: broker_pb2.PartitionFetchRequest, outcome: FetchOutcome

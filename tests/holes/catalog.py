@@ -22,7 +22,6 @@ def without_check(test: str, file: str, condition: str) -> Hole:
 _SCRAM: Final = "broker/security/sasl/scram.py"
 _SASL_CONFIG: Final = "broker/security/sasl/config.py"
 _SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
-_PRODUCE: Final = "broker/kafka/handlers/produce.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "proto/transport/node_identity.py"
 _NODE_CONFIG: Final = "cluster/settings/node_config.py"
@@ -39,8 +38,8 @@ OF_APACHE_KAFKA: Final = (
     ),
     without_check(
         "test_no_flag_leads_around_the_right_to_a_transactional_id",
-        _PRODUCE,
-        "attributes & TRANSACTIONAL_FLAG and transaction is None",
+        _PARTITIONS,
+        "transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG",
     ),
     Hole(
         "test_secrets_are_shown_to_nobody", "broker/membership/config_description.py", "if key.is_sensitive", "if False"
@@ -142,8 +141,8 @@ OF_KLAMM: Final = (
     Hole("test_no_grpc_call_tells_whether_a_hidden_topic_exists", *_DESCRIBE_FOR_ALL),
     Hole(
         "test_a_client_id_proves_nothing",
-        _PRODUCE,
-        " and context.allows(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)",
+        _PARTITIONS,
+        " and self._client.may(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)",
         "",
     ),
     without_check(

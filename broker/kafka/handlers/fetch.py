@@ -20,20 +20,18 @@ from typing import Final
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import LeaderEpoch, Offset
 from ....proto.kafka_types import NO_TAGS, WireWriter, tagged
+from ...access.partitions import NOT_READABLE, limit_wait, with_refused
 from ...log.open_transactions import AbortedTransaction
 from ...replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..context import RequestContext
 from ..route import Deferred, Parts
 from .shared.fetch_request import FLEXIBLE, SESSIONS, TOPIC_IDS, FetchPartition, FetchRequest, read_request
-from .shared.fetch_session import NO_SESSION, Answered, FetchContext
+from .shared.fetch_session import NO_SESSION, Answered
 from .shared.leader_hints import LeaderHints
 
-WAIT_MS_MAX: Final = 300_000
 ANY_REPLICA: Final = 11
 _HINTED: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 _UNKNOWN_ID: Final = FetchOutcome(ErrorCode.UNKNOWN_TOPIC_ID)
-_REFUSED: Final = FetchOutcome(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-_NOTHING_REFUSED: Final[Mapping[int, FetchOutcome]] = {}
 _NONE: Final = -1
 
 
@@ -47,61 +45,51 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     request = read_request(frame, position, version)
     if request.replica_id >= 0:
         return write_response(
-            context, request, ErrorCode.NONE, NO_SESSION, [(each, _REFUSED) for each in request.partitions]
+            context, request, ErrorCode.NONE, NO_SESSION, [(each, NOT_READABLE) for each in request.partitions]
         )
     session = broker.fetch_sessions.context(request, version, broker.clock.monotonic_ms(), context.client.principal)
     if session.error:
         return write_response(context, request, *session.response(()))
-    rules = broker.authorizer.rules
-    fetch, refused = _fetch_of(session.partitions, request, context)
-    reader = broker.replica_manager.reader
-    outcomes = reader.read(fetch)
-    waiting = None if refused else reader.wait_for_records(fetch, outcomes)
+    fetch, unknown = _fetch_of(session.partitions, request, context)
+    partitions = context.partitions
+    outcomes = partitions.read(fetch)
+    waiting = None if unknown or NOT_READABLE in outcomes else partitions.wait_for_records(fetch, outcomes)
 
-    def written(outcomes: Sequence[FetchOutcome], refused: Mapping[int, FetchOutcome]) -> Parts:
-        # Only the connection that has used up the quota is paused. Its client may have others.
-        if (
-            broker.quotas.are_set
-            and any(outcome.records for outcome in outcomes)
-            and not broker.quotas.take_fetch_turn(context.client.user, context.client_id, context.connection_id)
-        ):
-            outcomes = [outcome.without_records() for outcome in outcomes]
-        return write_response(context, request, *session.response(_answered(session, outcomes, refused)))
+    def response(outcomes: Sequence[FetchOutcome]) -> Parts:
+        throttle = context.throttle
+        if throttle is not None:
+            outcomes = throttle.sendable(context.connection_id, outcomes)
+        if unknown:
+            outcomes = with_refused(outcomes, unknown)
+        return write_response(context, request, *session.response(list(zip(session.partitions, outcomes, strict=True))))
 
     if waiting is None:
-        return written(outcomes, refused)
+        return response(outcomes)
 
-    def result(_: object) -> Parts:
-        now, refused = fetch, _NOTHING_REFUSED
-        if broker.authorizer.rules is not rules:  # the client may have lost a right while it waited
-            now, refused = _fetch_of(session.partitions, request, context)
+    def read_again(_: object) -> Parts:
         # Many fetches may have waited for the same records, and each response leaves less memory for the next one.
-        now = replace(now, max_bytes=min(now.max_bytes, broker.unsent_responses.bytes_for_one))
-        return written(reader.read(now), refused)
+        max_bytes = min(fetch.max_bytes, broker.unsent_responses.bytes_for_one)
+        return response(partitions.read(replace(fetch, max_bytes=max_bytes)))
 
-    return Deferred(waiting, result)
+    return Deferred(waiting, read_again)
 
 
 def _fetch_of(
     wanted: Sequence[FetchPartition], request: FetchRequest, context: RequestContext
 ) -> tuple[Fetch, Mapping[int, FetchOutcome]]:
-    """What to read, and the outcomes of the other partitions by their positions in `wanted`."""
+    """What to read, and the outcomes of the partitions with an unknown topic id by their places in `wanted`."""
     broker = context.broker
-    rights = context.partitions if broker.authorizer.enabled else None
     topic_names = broker.image().topic_names
     by_id = context.api_version >= TOPIC_IDS
     partitions: list[PartitionFetch] = []
-    refused: dict[int, FetchOutcome] = {}
+    unknown: dict[int, FetchOutcome] = {}
     for place, partition in enumerate(wanted):
         topic: str | None = partition.topic
         if by_id:
             topic = None if partition.topic_id is None else topic_names.get(partition.topic_id)
             if topic is None:
-                refused[place] = _UNKNOWN_ID
+                unknown[place] = _UNKNOWN_ID
                 continue
-        if rights is not None and not rights.may_read(topic or ""):
-            refused[place] = _REFUSED
-            continue
         partitions.append(
             PartitionFetch(
                 topic or "",
@@ -115,14 +103,12 @@ def _fetch_of(
         )
     config = broker.config
     max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, broker.unsent_responses.bytes_for_one))
-    first = 0
-    if broker.quotas.are_set:
-        first = broker.quotas.first_partition(context.client.user, context.client_id, len(partitions))
-        allowed = broker.quotas.fetch_bytes_max(context.client.user, context.client_id)
-        max_bytes = max_bytes if allowed is None else min(max_bytes, allowed)
+    first, throttle = 0, context.throttle
+    if throttle is not None:
+        first, max_bytes = throttle.first_partition(len(partitions)), throttle.limit_fetch(max_bytes)
     fetch = Fetch(
         partitions,
-        max_wait_ms=max(0, min(request.max_wait_ms, WAIT_MS_MAX)),
+        max_wait_ms=limit_wait(request.max_wait_ms),
         # A client whose minimum exceeds the limit would wait in vain. With no memory left, any record is enough.
         min_bytes=max(0, min(request.min_bytes, max(1, max_bytes))),
         max_bytes=max_bytes,
@@ -132,24 +118,11 @@ def _fetch_of(
         listener=context.listener,
         first=first,
     )
-    return fetch, refused or _NOTHING_REFUSED
+    return fetch, unknown
 
 
 def _epoch(number: int) -> LeaderEpoch | None:
     return None if number < 0 else LeaderEpoch(number)
-
-
-def _answered(
-    session: FetchContext, outcomes: Sequence[FetchOutcome], refused: Mapping[int, FetchOutcome]
-) -> list[Answered]:
-    """Pairs each partition of the session with its outcome."""
-    if not refused:
-        return list(zip(session.partitions, outcomes, strict=True))
-    rest = iter(outcomes)
-    return [
-        (partition, refused[place] if place in refused else next(rest))
-        for place, partition in enumerate(session.partitions)
-    ]
 
 
 # --- the response ----------------------------------------------------------------------------------------------

@@ -19,8 +19,6 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from ....cluster.security.acls import Operation, ResourceType
-from ....cluster.topic_config import INTERNAL_TOPICS
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from ....proto.kafka_types import NO_TAGS, WireError, WireReader, WireWriter, uvarint
@@ -30,10 +28,8 @@ from ....proto.records.batch import (
     HEADER_SIZE,
     LENGTH_OVERHEAD,
     MAGIC_V2,
-    TRANSACTIONAL_FLAG,
-    parse_header,
 )
-from ...replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
+from ...access.partitions import transaction_error
 from ...replication.partition_request import PartitionProduce, ProduceOutcome
 from ...replication.transactions.verification import ProducerTransaction
 from ..context import RequestContext
@@ -45,8 +41,8 @@ FLEXIBLE: Final = 9
 KNOWS_ABORTABLE: Final = 11
 ADDS_PARTITIONS: Final = 12
 TOPIC_IDS: Final = 13
-TIMEOUT_MS_MAX: Final = 300_000
 ADMIN_CLIENT_ID: Final = "__admin_client"
+"""The client id under which Kafka's tools write to internal topics."""
 _ZERO_ID: Final = bytes(16)
 _ZSTD: Final = COMPRESSION_NAMES.index("zstd")
 _MAGIC_OFFSET: Final = 16
@@ -57,10 +53,6 @@ _ONE_APPENDED: Final = struct.Struct(">BihqqqBBBBiB")
 _ACKS_AND_TIMEOUT: Final = struct.Struct(">hi")
 _BATCH_BEGIN: Final = struct.Struct(">qiibIh")
 _PARTITION: Final = struct.Struct(">ihqq")
-_NO_TRANSACTIONAL_ID: Final = ProduceOutcome(
-    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-    "the batch is transactional, but the request has no transactional id",
-)
 _UNKNOWN_NAME: Final = ProduceOutcome(
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION.message
 )
@@ -180,24 +172,14 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
     if topic_id is not None:
         name = context.broker.image().topic_names.get(topic_id, "")
-    is_plain = transactional_id is None and name and name not in INTERNAL_TOPICS
-    if not is_plain or _validate_batch(frame, start, end, version, None) is not None:
+    if transactional_id is not None or not name or _validate_batch(frame, start, end, version, None) is not None:
         return _handle_any(frame, _request_of(one), context)
-    forbidden = context.partitions.produce_error(name, None)
-    if forbidden is not None:
-        return _respond_to_one(context, one, name, [forbidden])
     batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
-    if not 0 <= timeout_ms <= TIMEOUT_MS_MAX:
-        timeout_ms = _within_limits(timeout_ms)
-    appender = context.broker.replica_manager.appender
-    outcomes = appender.append(batches, acks, timeout_ms)
+    partitions = context.partitions
+    outcomes, admitted = partitions.append(batches, acks, timeout_ms, None, context.client_id == ADMIN_CLIENT_ID)
     if isinstance(outcomes, list):
         return _respond_to_one(context, one, name, outcomes)
-    return Deferred(outcomes, partial(_respond_to_one, context, one, name), appender.holds(batches))
-
-
-def _within_limits(timeout_ms: int) -> int:
-    return max(0, min(timeout_ms, TIMEOUT_MS_MAX))
+    return Deferred(outcomes, partial(_respond_to_one, context, one, name), partitions.holds(admitted))
 
 
 def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
@@ -205,50 +187,35 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
     topic_names = context.broker.image().topic_names if version >= TOPIC_IDS else {}
     view = memoryview(frame)
     transaction = None if request.transactional_id is None else _transaction_of(request.transactional_id, version)
-    refused: list[ProduceOutcome | None] = []
-    accepted: list[PartitionProduce] = []
+    partitions, is_tool = context.partitions, context.client_id == ADMIN_CLIENT_ID
+    batches: list[PartitionProduce | ProduceOutcome] = []
     names: list[str] = []
-    partitions = context.partitions
     for topic in request.topics:
         name: str = topic.name
-        refusal: ProduceOutcome | None = None
+        unknown: ProduceOutcome | None = None
         if version >= TOPIC_IDS:
             if topic.topic_id is None:
-                refusal = _UNKNOWN_ID
+                unknown = _UNKNOWN_ID
             else:
                 # Without a name the batch is refused, and later ones must not overtake it: see `client_workarounds`.
                 name = topic_names.get(topic.topic_id) or _name_of_replicas(topic, context)
         names.append(name)
         if len(name) > MAX_TOPIC_NAME_LENGTH:
-            refusal = _UNKNOWN_NAME  # no topic can have this name, so the refusal need not be remembered
-        elif refusal is None and (forbidden := partitions.produce_error(name, transaction)) is not None:
-            refusal = forbidden
-        elif name in INTERNAL_TOPICS and not _may_write_internal(context):
-            refusal = _refused(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {name}")
+            unknown = _UNKNOWN_NAME  # no topic can have this name, so the refusal need not be remembered
         for index, start, end in topic.partitions:
-            outcome = refusal or _validate_batch(frame, start, end, version, transaction)
-            if outcome is None and name in INTERNAL_TOPICS:
-                outcome = _validate_internal_batch(frame, start)
-            refused.append(outcome)
-            if outcome is None:
-                accepted.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
-    timeout_ms = _within_limits(request.timeout_ms)
-    appender = context.broker.replica_manager.appender
-    outcomes = appender.append(accepted, request.acks, timeout_ms, transaction)
+            if unknown is not None:
+                batches.append(unknown)
+            elif (malformed := _validate_batch(frame, start, end, version, transaction)) is not None:
+                batches.append(partitions.produce_error(name, transaction, is_tool) or malformed)  # rights come first
+            else:
+                batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
+    outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction, is_tool)
     if isinstance(outcomes, list):
         if transaction is None or not must_be_explained(outcomes, context):
-            return _response(context, request, names, refused, outcomes)
-        explaining = asyncio.ensure_future(explained(outcomes, accepted, transaction, context))
-        return Deferred(explaining, partial(_response, context, request, names, refused), holds_frame=True)
-    return Deferred(
-        outcomes, partial(_response, context, request, names, refused), appender.holds(accepted, transaction)
-    )
-
-
-def _may_write_internal(context: RequestContext) -> bool:
-    """Kafka's tools write to internal topics under a client id that proves nothing. So a right must stand behind it."""
-    is_tool = context.client_id == ADMIN_CLIENT_ID
-    return is_tool and context.allows(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+            return _response(context, request, names, outcomes)
+        explaining = asyncio.ensure_future(explained(outcomes, admitted, transaction, context))
+        return Deferred(explaining, partial(_response, context, request, names), holds_frame=True)
+    return Deferred(outcomes, partial(_response, context, request, names), partitions.holds(admitted, transaction))
 
 
 def _transaction_of(transactional_id: str, version: int) -> ProducerTransaction:
@@ -267,15 +234,6 @@ def _name_of_replicas(topic: Topic, context: RequestContext) -> str:
             if name is not None:
                 return name
     return ""
-
-
-def _validate_internal_batch(frame: bytearray, start: int) -> ProduceOutcome | None:
-    """Refuses slow-to-check batches for internal topics: the records of coordinators must not wait behind them."""
-    header = parse_header(frame, start)
-    if header.compression or header.record_count > IN_LINE_RECORDS_MAX:
-        limit = f"an internal topic takes uncompressed batches of at most {IN_LINE_RECORDS_MAX} records"
-        return _refused(ErrorCode.INVALID_RECORD, limit)
-    return None
 
 
 def _validate_batch(
@@ -297,13 +255,13 @@ def _validate_batch(
             f"there must be exactly one record batch per partition; it says {LENGTH_OVERHEAD + length} bytes of the "
             f"{end - start} that were sent",
         )
-    if attributes & TRANSACTIONAL_FLAG and transaction is None:
-        return _NO_TRANSACTIONAL_ID
     if version < 7 and attributes & COMPRESSION_MASK == _ZSTD:
-        return _refused(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd needs version 7 of Produce")
-    if base_offset:
-        return _refused(ErrorCode.INVALID_RECORD, f"the base offset of a produced batch is 0, not {base_offset}")
-    return None
+        refusal = _refused(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd needs version 7 of Produce")
+    elif base_offset:
+        refusal = _refused(ErrorCode.INVALID_RECORD, f"the base offset of a produced batch is 0, not {base_offset}")
+    else:
+        return None
+    return transaction_error(memoryview(frame)[start:end], transaction) or refusal  # rights come first
 
 
 def _refused(error: ErrorCode, message: str) -> ProduceOutcome:
@@ -323,20 +281,12 @@ def _respond_to_one(
     _, acks, _, _, topic_id, number, _, _ = one
     if acks and not outcomes[0].error:
         return (_response_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
-    return _response(context, _request_of(one), (name,), (None,), outcomes)
+    return _response(context, _request_of(one), (name,), outcomes)
 
 
 def _response(
-    context: RequestContext,
-    request: Request,
-    names: Sequence[str],
-    refused: Sequence[ProduceOutcome | None],
-    appended: Sequence[ProduceOutcome],
+    context: RequestContext, request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]
 ) -> Parts | None:
-    outcomes = appended
-    if any(refused):
-        rest = iter(appended)
-        outcomes = [next(rest) if outcome is None else outcome for outcome in refused]
     if request.acks == 0:
         _raise_first_error(request, names, outcomes)
         return None

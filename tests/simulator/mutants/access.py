@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.access.partitions import ClientPartitions
-from klamm.broker.rpc import service
 from klamm.broker.rpc.service import BrokerService
 from klamm.broker.security.authorizer import Authorizer
 from simulator.mutants.mutant import Mutant, rewrite
@@ -30,13 +29,19 @@ MUTANTS: Final = (
         "The check of rights was forgotten where Klamm's own clients produce.",
         "Rule 29: a client may do the same over Kafka's protocol and over gRPC.",
         (29,),
-        (rewrite(service, "_refusal", ("rights.produce_error(topic, transaction)", "None")),),
+        (
+            rewrite(
+                BrokerService,
+                "_start_produce",
+                ("outcomes, _ = partitions.append(", "outcomes = partitions._replicas.appender.append("),
+            ),
+        ),
     ),
     Mutant(
         "waiting_fetch_not_checked_again",
         "A fetch that has waited for records is answered without another look at the ACLs.",
         "Rule 29: a client gets records that were written after it has lost the right to read.",
         (29,),
-        (rewrite(BrokerService, "Fetch", (" and rights.may_read(partition.topic)", "")),),
+        (rewrite(BrokerService, "_read", ("return partitions.read(", "return partitions._replicas.reader.read(")),),
     ),
 )

@@ -118,7 +118,7 @@ class AccessOracle:
                 if outcome.error is ErrorCode.NONE:
                     self._check(self._host, Operation.READ, request.topic, is_allowed=True)
 
-    def _asked_to_write(self, refusal: Any, rights: ClientPartitions, topic: str, _: Any) -> None:
+    def _asked_to_write(self, refusal: Any, rights: ClientPartitions, topic: str, *_: Any) -> None:
         if refusal is not None and refusal.error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             self._check(rights._client.identity.host, Operation.WRITE, topic, is_allowed=False)
             self._log_oracle.denied(current_node_id(), topic)

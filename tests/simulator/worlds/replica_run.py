@@ -7,6 +7,7 @@ from collections.abc import Coroutine
 from random import Random
 from typing import Any, Final
 
+from harness.fetching import fetch_from
 from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop
 from klamm.broker.replication.partition import Partition
@@ -211,7 +212,8 @@ class Run:
                 continue
             partition = broker.manager.partitions.get(TOPIC, number)
             assert partition is not None
-            [outcome] = await broker.manager.reader.fetch(
+            [outcome] = await fetch_from(
+                broker.manager.reader,
                 [PartitionFetch(TOPIC, None, number, None, offset, 1 << 20)],
                 200,
                 self.random.choice((1, 1, 500)),

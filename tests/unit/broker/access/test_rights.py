@@ -88,6 +88,21 @@ def test_rule_29_a_fetch_session_asks_again_at_each_fetch(tmp_path: Path) -> Non
     run(tmp_path, test)
 
 
+def test_a_refused_topic_keeps_its_place_and_does_not_hold_up_the_others(tmp_path: Path) -> None:
+    async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
+        await broker.create_topic("secret")
+        await add(broker, READ, WRITE)
+        outcomes = await produce(broker, client, {"secret": {0: batch(), 1: b"malformed"}, "t": {0: batch()}})
+        assert [each.error_code for each in outcomes] == [REFUSED, REFUSED, ErrorCode.none]
+        outcomes = partitions_of(await fetch(broker, client, {"secret": {0: {}}, "t": {0: {}}}))
+        assert [(each.error_code, bool(each.records)) for each in outcomes] == [
+            (REFUSED, False),
+            (ErrorCode.none, True),
+        ]
+
+    run(tmp_path, test)
+
+
 def test_no_flag_leads_around_the_right_to_a_transactional_id(tmp_path: Path) -> None:
     """CVE-2018-17196: a request could say that it has no transaction, and carry the batches of one."""
 
@@ -96,6 +111,8 @@ def test_no_flag_leads_around_the_right_to_a_transactional_id(tmp_path: Path) ->
         refused = ErrorCode.transactional_id_authorization_failed
         transactional = batch(producer_id=7, transactional=True)
         assert await written(broker, client, records=transactional) is refused
+        with_base_offset = (1).to_bytes(8) + transactional[8:]
+        assert await written(broker, client, records=with_base_offset) is refused
         assert await written(broker, client, records=transactional, transactional_id="theirs") is refused
         assert await written(broker, client, transactional_id="theirs") is refused
         await add(broker, READ)

@@ -11,6 +11,8 @@ from weakref import ReferenceType, ref
 
 import pytest
 from crc32c import crc32c
+from harness.fetching import fetch_from
+from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.log.consumer_read import read_for_consumer
@@ -23,6 +25,7 @@ from klamm.broker.replication.partition_request import (
     ProduceOutcome,
 )
 from klamm.broker.replication.replica_manager import ReplicaManager
+from klamm.proto import broker_pb2
 from klamm.proto.command_pb2 import AlterPartitionReassignmentsCommand, Command, ReassignablePartition
 from klamm.proto.errors import ErrorCode, InvalidRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
@@ -119,7 +122,7 @@ async def fetch(
         1 << 20,
         None if last_epoch is None else LeaderEpoch(last_epoch),
     )
-    [outcome] = await manager(cluster, number).reader.fetch([request], wait_ms, min_bytes, 1 << 20)
+    [outcome] = await fetch_from(manager(cluster, number).reader, [request], wait_ms, min_bytes, 1 << 20)
     return outcome
 
 
@@ -446,10 +449,10 @@ def test_a_fetch_that_its_limits_stop_short_does_not_wait_for_more() -> None:
         await produce(cluster, 1, b"y" * 40)
         began = cluster.loop.time()
         request = PartitionFetch("t", None, 0, None, Offset(0), 1 << 20)
-        [first] = await manager(cluster, 1).reader.fetch([request], 60_000, 150, 150)
+        [first] = await fetch_from(manager(cluster, 1).reader, [request], 60_000, 150, 150)
         assert 0 < len(first.records) < 150
-        [limited] = await manager(cluster, 1).reader.fetch(
-            [request._replace(partition_max_bytes=150)], 60_000, 200, 1 << 20
+        [limited] = await fetch_from(
+            manager(cluster, 1).reader, [request._replace(partition_max_bytes=150)], 60_000, 200, 1 << 20
         )
         assert limited.records == first.records
         assert cluster.loop.time() - began < 1
@@ -476,11 +479,14 @@ def test_a_fetch_that_waits_does_not_hold_what_it_has_read(monkeypatch: pytest.M
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        waiting = asyncio.ensure_future(fetch(cluster, 1, 0, wait_ms=60_000, min_bytes=200))
+        request = broker_pb2.FetchRequest(max_wait_ms=60_000, min_bytes=200, max_bytes=1 << 20)
+        request.partitions.add(topic="t", current_leader_epoch=-1, last_fetched_epoch=-1, partition_max_bytes=1 << 20)
+        call: Any = Call()
+        waiting = asyncio.ensure_future(grpc_service(replica_manager=manager(cluster, 1)).Fetch(request, call))
         await cluster.until(lambda: read)
         assert [records() for records in read] == [None]
         await produce(cluster, 1, b"b" * 200)
-        assert len((await waiting).records) > 200
+        assert len((await waiting).partitions[0].records) > 200
 
     simulated(test)
 
@@ -509,7 +515,7 @@ def test_max_bytes_holds_over_all_partitions_but_one_batch_always_comes() -> Non
         reads = [PartitionFetch("t", None, number, None, Offset(0), 1 << 20) for number in (0, 1)]
         sizes = []
         for max_bytes in (0, 100, len(records), 2 * len(records), 1 << 20):
-            outcomes = await manager(cluster, 1).reader.fetch(reads, 0, 1, max_bytes)
+            outcomes = await fetch_from(manager(cluster, 1).reader, reads, 0, 1, max_bytes)
             sizes.append([len(outcome.records) // len(records) for outcome in outcomes])
         assert sizes == [[1, 0], [1, 0], [1, 0], [2, 0], [2, 1]]
 

@@ -39,7 +39,7 @@ class Appends:
         self.future: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
         self.topics: list[str] = []
 
-    def produce(self, requests: Sequence[Any], **_: Any) -> asyncio.Future[list[ProduceOutcome]]:
+    def append(self, requests: Sequence[Any], *_: Any) -> asyncio.Future[list[ProduceOutcome]]:
         self.topics = [request.topic for request in requests]
         return self.future
 
@@ -84,6 +84,16 @@ def test_who_is_gone_is_gone_for_the_appends_as_well() -> None:
     async def main() -> None:
         appends, produced = started()
         await asyncio.sleep(0)
+        produced.cancel()
+        await asyncio.wait([produced])
+        assert appends.future.cancelled()
+
+    asyncio.run(main())
+
+
+def test_appends_are_cancelled_even_if_the_client_leaves_at_once() -> None:
+    async def main() -> None:
+        appends, produced = started()
         produced.cancel()
         await asyncio.wait([produced])
         assert appends.future.cancelled()

@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 from harness.grpc_service import Call
 from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.access.throttle import FETCH_PAUSE_SECONDS_MAX, ClientThrottle
+from klamm.broker.replication.partition_request import FetchOutcome
 from klamm.broker.rpc.clients import ServedParts
-from klamm.broker.rpc.throttling import FETCH_PAUSE_SECONDS_MAX, ClientThrottle
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import client_quota_record
 from klamm.cluster.security.quotas import USER
+from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset
 
 RATE = 1_000
@@ -33,7 +35,15 @@ def throttle_of(images: list[MetadataImage], loop: VirtualLoop) -> ClientThrottl
     clock: Any = SimpleNamespace(monotonic_ms=lambda: round(loop.time() * 1000))
     call: Any = Call()
     served = ServedParts(nobody, nobody, nobody, nobody, nobody, nobody, ClientQuotas(lambda: images[-1], clock))
-    return served.throttle(served.seen_by(call))
+    return served.seen_by(call).throttle
+
+
+def may_send(throttle: ClientThrottle, peer: str, size_bytes: int) -> bool:
+    """Ends a fetch that has read this many bytes, as the service does. False: the response has no records."""
+    [outcome] = throttle.sendable(peer, [FetchOutcome(ErrorCode.NONE, records=bytes(size_bytes))])
+    if outcome.records:
+        throttle.pause_for_fetched(size_bytes)
+    return bool(outcome.records)
 
 
 def test_without_quotas_nothing_is_counted() -> None:
@@ -62,11 +72,11 @@ def test_a_consumer_gets_nothing_until_its_last_response_is_paid_for() -> None:
         throttle, began_s = throttle_of([image_with(RATE)], loop), loop.time()
         assert throttle is not None
         assert await throttle.before_fetch("one", 10**9) == 10 * RATE
-        assert throttle.may_send("one", 100 * RATE)
-        assert not throttle.may_send("one", 1), "it was read at the same time"
+        assert may_send(throttle, "one", 100 * RATE)
+        assert not may_send(throttle, "one", 1), "it was read at the same time"
         await throttle.before_fetch("one", 1)
         assert round(loop.time() - began_s) == FETCH_PAUSE_SECONDS_MAX, "the client must get a response"
-        while not throttle.may_send("one", 1):
+        while not may_send(throttle, "one", 1):
             await throttle.before_fetch("one", 1)
         assert round(loop.time() - began_s) == 90
 
@@ -99,7 +109,7 @@ def test_consumers_that_share_a_quota_take_turns_and_keep_to_it(batch_seconds: i
         async def consume(peer: str) -> None:
             while True:
                 size_bytes = max(await throttle.before_fetch(peer, 10**9), batch_seconds * RATE)
-                if throttle.may_send(peer, size_bytes):
+                if may_send(throttle, peer, size_bytes):
                     got[peer] += size_bytes
 
         await for_a_while(seconds, *map(consume, got))
