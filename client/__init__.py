@@ -49,6 +49,7 @@ from .structs import (
 
 if TYPE_CHECKING:
     from .admin import Admin, AsyncAdmin
+    from .arguments import CommonArguments, ConsumerArguments, ProducerArguments
     from .async_consumer import AsyncConsumer
     from .consumer import Consumer
     from .produce.delivery_future import DeliveryFuture
@@ -67,13 +68,16 @@ _LAZY = {
     "AsyncAdmin": ("admin", "AsyncAdmin"),
     "AsyncConsumer": ("async_consumer", "AsyncConsumer"),
     "AsyncProducer": ("producer", "AsyncProducer"),
+    "CommonArguments": ("arguments", "CommonArguments"),
     "Consumer": ("consumer", "Consumer"),
+    "ConsumerArguments": ("arguments", "ConsumerArguments"),
     "CooperativeStickyAssignor": ("strategies.sticky_assignor", "CooperativeStickyAssignor"),
     "DeliveryFuture": ("produce.delivery_future", "DeliveryFuture"),
     "KafkaAdminClient": ("admin", "Admin"),
     "KafkaConsumer": ("consumer", "Consumer"),
     "KafkaProducer": ("producer", "Producer"),
     "Producer": ("producer", "Producer"),
+    "ProducerArguments": ("arguments", "ProducerArguments"),
     "RangePartitionAssignor": ("strategies.assignors", "RangePartitionAssignor"),
     "RoundRobinPartitionAssignor": ("strategies.assignors", "RoundRobinPartitionAssignor"),
     "StickyPartitionAssignor": ("strategies.sticky_assignor", "StickyPartitionAssignor"),
@@ -87,9 +91,11 @@ __all__ = [
     "AsyncProducer",
     "ClusterInfo",
     "CommitFailedError",
+    "CommonArguments",
     "ConfigResource",
     "ConfigResourceType",
     "Consumer",
+    "ConsumerArguments",
     "ConsumerGroupMetadata",
     "ConsumerRebalanceListener",
     "ConsumerRecord",
@@ -118,6 +124,7 @@ __all__ = [
     "OffsetAndTimestamp",
     "OffsetOutOfRangeError",
     "Producer",
+    "ProducerArguments",
     "ProducerFencedError",
     "RangePartitionAssignor",
     "RecordMetadata",

@@ -8,9 +8,10 @@ import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, Unpack
 
 from ..proto.identifiers import TopicPartition
+from .arguments import ConsumerArguments
 from .config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken
@@ -25,7 +26,7 @@ from .structs import ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndT
 class AsyncConsumer(ConsumerBase):
     """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop."""
 
-    def __init__(self, *topics: str, **arguments: Any) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
         self._topics = topics

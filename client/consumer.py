@@ -21,11 +21,12 @@ import weakref
 from collections.abc import Collection, Generator, Mapping
 from concurrent.futures import CancelledError, Future, wait
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from ..proto.transport.shielding import shielded
+from .arguments import ConsumerArguments
 from .config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken
@@ -45,13 +46,13 @@ _AT_EXIT_TIMEOUT_MS: Final = 2000
 
 
 class Consumer(ConsumerBase):
-    """Reads records. Only one thread may use it at a time. The arguments are those of kafka-python; `config.py` has the
-    defaults.
+    """Reads records. Only one thread may use it at a time. The arguments are kafka-python's; `ConsumerArguments`
+    has their defaults.
 
     `Consumer("topic")` reads all partitions of the topic. Iteration never ends unless `consumer_timeout_ms` is set.
     """
 
-    def __init__(self, *topics: str, **arguments: Any) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
         self._waiter = Waiter()

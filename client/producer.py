@@ -9,9 +9,10 @@ import os
 import time
 import weakref
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
+from .arguments import ProducerArguments
 from .config import producer_config
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
@@ -34,8 +35,8 @@ whether everything is done.
 
 
 class Producer(TransactionMethods):
-    """Sends records. It can be used from several threads. The arguments are those of kafka-python; `config.py` has the
-    defaults.
+    """Sends records. It can be used from several threads. The arguments are kafka-python's; `ProducerArguments`
+    has their defaults.
 
     `send` adds the record to a batch and returns at once. A background thread sends the batches, and retries after
     failures until `delivery_timeout_ms` is over. With acks="all" and idempotence, which are the defaults, an
@@ -46,7 +47,7 @@ class Producer(TransactionMethods):
     raise SystemExit instead.
     """
 
-    def __init__(self, **arguments: Any) -> None:
+    def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
         """Does not connect yet. :raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = producer_config(arguments)
         self._thread = loop_thread()
@@ -196,7 +197,7 @@ class AsyncProducer(AsyncTransactionMethods):
     aiokafka.
     """
 
-    def __init__(self, **arguments: Any) -> None:
+    def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = producer_config(arguments)
         self._core: ProducerCore | None = None

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, get_args
 
 from ..proto.errors import KafkaConfigurationError
 
@@ -13,21 +13,12 @@ if TYPE_CHECKING:
     from ..proto.transport.tls.certificates import Certificates
 
 FILE_VARIABLE: Final = "KLAMM_CLIENT_CONFIG"
-PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+SecurityProtocol = Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
+SaslMechanism = Literal["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "OAUTHBEARER"]
+PROTOCOLS: Final[tuple[SecurityProtocol, ...]] = get_args(SecurityProtocol)
+MECHANISMS: Final[tuple[SaslMechanism, ...]] = get_args(SaslMechanism)
 OAUTHBEARER: Final = "OAUTHBEARER"
-MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", OAUTHBEARER)
 
-SECURITY_DEFAULTS: Final[dict[str, Any]] = {
-    "security_protocol": "PLAINTEXT",
-    "ssl_cafile": None,
-    "ssl_certfile": None,
-    "ssl_keyfile": None,
-    "ssl_password": None,
-    "sasl_mechanism": None,
-    "sasl_plain_username": None,
-    "sasl_plain_password": None,
-    "sasl_oauth_token_provider": None,
-}
 _OTHER_NAMES: Final = {
     "sasl_password": "sasl_plain_password",
     "sasl_username": "sasl_plain_username",
@@ -47,19 +38,42 @@ class TokenProvider(Protocol):
         """A signed JSON web token. Is called in a thread for each login, and may take its time."""
 
 
+class SecurityArguments(TypedDict, total=False):
+    """The arguments for TLS and logins, which all clients have."""
+
+    security_protocol: SecurityProtocol
+    """PLAINTEXT, SSL (TLS), SASL_PLAINTEXT (user and password) or SASL_SSL (both)."""
+    ssl_cafile: str | Path | None
+    """PEM: the certificate authorities that may sign the brokers' certificates. None: those of the system."""
+    ssl_certfile: str | Path | None
+    """PEM: the client's own certificate."""
+    ssl_keyfile: str | Path | None
+    """PEM: the private key for it. None: it is in `ssl_certfile`."""
+    ssl_password: str | None
+    """The password of the private key."""
+    sasl_mechanism: SaslMechanism | None
+    """How to log in. None: SCRAM-SHA-512."""
+    sasl_plain_username: str | None
+    """The user, for every mechanism except OAUTHBEARER."""
+    sasl_plain_password: str | None
+    """The user's password."""
+    sasl_oauth_token_provider: TokenProvider | str | os.PathLike[str] | None
+    """For OAUTHBEARER: an object that gets tokens, or the path of a file with the token."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Security:
-    """The checked arguments."""
+    """The checked `SecurityArguments`, with their defaults."""
 
-    security_protocol: str = "PLAINTEXT"  # PLAINTEXT, SSL (TLS), SASL_PLAINTEXT (user and password) or SASL_SSL (both)
-    ssl_cafile: str | None = None  # PEM: the authorities that may vouch for brokers; None: those of the system
-    ssl_certfile: str | None = None  # PEM: the certificate by which the client says who it is
-    ssl_keyfile: str | None = None  # PEM: the private key for it; None: it is in ssl_certfile
-    ssl_password: str | None = field(default=None, repr=False)  # of the private key
-    sasl_mechanism: str | None = None  # how to log in: SCRAM-SHA-512 (the default), SCRAM-SHA-256, PLAIN or OAUTHBEARER
-    sasl_plain_username: str | None = None  # the user, for every mechanism except OAUTHBEARER
+    security_protocol: str = "PLAINTEXT"
+    ssl_cafile: str | None = None
+    ssl_certfile: str | None = None
+    ssl_keyfile: str | None = None
+    ssl_password: str | None = field(default=None, repr=False)
+    sasl_mechanism: str | None = None
+    sasl_plain_username: str | None = None
     sasl_plain_password: str | None = field(default=None, repr=False)
-    sasl_oauth_token_provider: TokenProvider | str | None = None  # for OAUTHBEARER; a path: of a file with the token
+    sasl_oauth_token_provider: TokenProvider | str | None = None
 
     @property
     def logs_in(self) -> bool:
@@ -80,6 +94,9 @@ class Security:
                 self.ssl_password,
             )
         )
+
+
+SECURITY_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in fields(Security)}
 
 
 def check_security(values: dict[str, Any]) -> None:

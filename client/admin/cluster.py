@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import wraps
 from types import TracebackType
-from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, Unpack
 from uuid import UUID, uuid4
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
 from ...proto.errors import ErrorCode, IllegalStateError, KafkaError, error_for
 from ...proto.identifiers import TopicPartition
+from ..arguments import CommonArguments
 from ..config import admin_config
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_every_broker
@@ -55,7 +56,7 @@ gives up.
 class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
     """The admin client for asyncio. It is bound to the event loop that first uses it."""
 
-    def __init__(self, **arguments: Any) -> None:
+    def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = admin_config(arguments)
         self._cluster: ClusterClient | None = None
@@ -405,7 +406,7 @@ def _blocking(
 class Admin:
     """The admin client for threads. Its methods are those of `AsyncAdmin`."""
 
-    def __init__(self, **arguments: Any) -> None:
+    def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._admin = AsyncAdmin(**arguments)
         self._thread = loop_thread()

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast
 
 import typer
 
@@ -20,6 +20,7 @@ from ..terminal.output import BootstrapServers, Json, client_errors, reachable_s
 from .arguments import Topic, parse_time
 
 if TYPE_CHECKING:
+    from ...client.arguments import IsolationLevel
     from ...client.consumer import Consumer
 
 Part = Callable[[ConsumerRecord], bytes]
@@ -233,7 +234,7 @@ def _consume(
         group_id=group,
         auto_offset_reset="earliest" if start.name == "earliest" else "latest",
         default_api_timeout_ms=15_000,
-        isolation_level=isolation_level,
+        isolation_level=cast("IsolationLevel", isolation_level),
     ) as consumer:
         if group is None:
             assigned = _assign(consumer, topic, partitions, start)

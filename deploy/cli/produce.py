@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, cast
 from uuid import uuid4
 
 import typer
@@ -26,6 +26,7 @@ from ..terminal.output import (
 from .arguments import Topic
 
 if TYPE_CHECKING:
+    from ...client.arguments import Acks, Compression
     from ...client.producer import Producer
 
 _TOPIC_WAIT_MS = 3000
@@ -114,8 +115,8 @@ def produce(
     with Producer(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-produce",
-        acks=int(acks) if acks in ("0", "1") else acks,
-        compression_type=None if compression == "none" else compression,
+        acks=cast("Acks", int(acks) if acks in ("0", "1") else acks),
+        compression_type=None if compression == "none" else cast("Compression", compression),
         linger_ms=0 if sys.stdin.isatty() and file is None else 5,
         batch_size=65536,
         max_block_ms=60_000,

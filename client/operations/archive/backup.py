@@ -29,7 +29,7 @@ from .comparison import SILENT_S_MAX, compare
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
-_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
+_READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
 """A consumer that went on elsewhere by itself would leave records out without a word."""
 _THROTTLED: Final = ".replication.throttled."
 _RIGHTS: Final = (

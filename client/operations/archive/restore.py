@@ -22,8 +22,8 @@ from ....proto.errors import (
 from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
 from ...admin import AsyncAdmin
 from ...admin.security import StoredCredential
+from ...arguments import REQUEST_SIZE_MAX
 from ...async_consumer import AsyncConsumer
-from ...config import REQUEST_SIZE_MAX
 from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
 from ...structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
@@ -39,7 +39,7 @@ _WHILE_RESTORING: Final = {
     "retention.ms": "-1",
 }
 """Otherwise old records would be refused, deleted again at once, or get the time of today."""
-_PRODUCER: Final = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
+_PRODUCER: Final[dict[str, Any]] = {"compression_type": "zstd", "max_request_size": REQUEST_SIZE_MAX}
 """A topic can have larger records than producers send by default."""
 _KEEP_RECORDS: Final = tuple(f"log.{name}" for name in LIFETIME_SETTINGS)
 _NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}

@@ -1,0 +1,254 @@
+"""The keyword arguments of producers, consumers and admin clients, with kafka-python's names and defaults.
+
+Each is declared here with its type, its default and its check. Editors and type checkers read the types; `config.py`
+applies defaults and checks when a client is created, and has the rules that concern several arguments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import Annotated, Any, Final, Literal, Protocol, get_args, get_type_hints
+
+from ..proto.errors import KafkaConfigurationError
+from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX
+from .security import SECURITY_DEFAULTS, SecurityArguments
+from .strategies.assignors import Assignor
+from .strategies.partitioner import Partitioner
+
+REQUEST_SIZE_MAX: Final = GRPC_MESSAGE_BYTES_MAX - 1024 * 1024
+"""The rest of a message is for the fields around the batches."""
+_INT32_MAX: Final = 2**31 - 1
+_NAME_LENGTH_MAX: Final = 249
+
+Serializer = Callable[[Any], bytes | None]
+Deserializer = Callable[[Any], Any]
+"""It gets bytes, or None. With `bytes | None` here, type checkers would refuse `json.loads` and `bytes.decode`."""
+Servers = str | Iterable[str] | None
+Acks = Literal["all", -1, 0, 1]
+Compression = Literal[None, "none", "gzip", "snappy", "lz4", "zstd"]
+OffsetReset = Literal["earliest", "latest", "none"]
+IsolationLevel = Literal["read_uncommitted", "read_committed"]
+AssignorChoice = str | Assignor | type[Assignor]
+
+
+class CommonArguments(SecurityArguments, total=False):
+    """The arguments that all clients have, and the only ones of `Admin` and `AsyncAdmin`."""
+
+    bootstrap_servers: Annotated[Servers, Argument(None)]
+    """Brokers for the first connection; the others are found through them. None: KLAMM_BOOTSTRAP_SERVERS."""
+    client_id: Annotated[str, _text("klamm")]
+    """The name of the client for the brokers."""
+    request_timeout_ms: Annotated[int, _whole(30_000, least=1)]
+    """How long to wait for the response to a request."""
+
+
+class _RecordClientArguments(CommonArguments, total=False):
+    retry_backoff_ms: Annotated[int, _whole(20)]
+    """The delay before a first retry."""
+    metadata_max_age_ms: Annotated[int, _whole(300_000)]
+    """Metadata is updated after this time even without a reason."""
+
+
+class ProducerArguments(_RecordClientArguments, total=False):
+    """The arguments of `Producer` and `AsyncProducer`."""
+
+    key_serializer: Annotated[Serializer | SerializerObject | None, _function()]
+    """Turns keys into bytes. None: they are bytes."""
+    value_serializer: Annotated[Serializer | SerializerObject | None, _function()]
+    """Turns values into bytes. None: they are bytes."""
+    partitioner: Annotated[Partitioner | None, _function()]
+    """Chooses partitions. None: as Kafka's Java client does."""
+    acks: Annotated[Acks, Argument("all", _check_acks)]
+    """Who must have a record: "all" or -1 all in-sync replicas, 1 the leader, 0 nobody."""
+    compression_type: Annotated[Compression, _one_of(None, Compression)]
+    """How batches are compressed."""
+    retries: Annotated[int, _whole(_INT32_MAX)]
+    """How often a batch is sent again, within `delivery_timeout_ms`."""
+    batch_size: Annotated[int, _whole(16_384, most=REQUEST_SIZE_MAX)]
+    """A batch with this many bytes is sent without waiting for `linger_ms`."""
+    linger_ms: Annotated[int, _whole(0)]
+    """How long a batch waits for more records."""
+    buffer_memory: Annotated[int, _whole(33_554_432, least=1)]
+    """Bytes for records that wait to be sent."""
+    max_block_ms: Annotated[int, _whole(60_000)]
+    """How long `send` waits for metadata or free memory, and the calls for transactions for a response."""
+    max_request_size: Annotated[int, _whole(1_048_576, least=1, most=REQUEST_SIZE_MAX)]
+    """The largest record, and the largest request, in bytes."""
+    delivery_timeout_ms: Annotated[int, _whole(120_000, least=1)]
+    """A record that is not acknowledged after this time has failed."""
+    max_in_flight_requests_per_connection: Annotated[int, _whole(5, least=1)]
+    """Batches per partition without a response."""
+    allow_auto_create_topics: Annotated[bool, _boolean(default=True)]
+    """Whether the cluster may create a missing topic."""
+    transactional_id: Annotated[str | None, _name()]
+    """Allows transactions. A new producer with the same id takes over from the old one."""
+    transaction_timeout_ms: Annotated[int, _whole(60_000, least=1)]
+    """The brokers abort a transaction that is open for longer."""
+    enable_idempotence: Annotated[bool | None, Argument(None)]
+    """Whether retries are prevented from writing a record twice. None: yes, unless other arguments exclude it."""
+
+
+class ConsumerArguments(_RecordClientArguments, total=False):
+    """The arguments of `Consumer` and `AsyncConsumer`."""
+
+    key_deserializer: Annotated[Deserializer | DeserializerObject | None, _function()]
+    """Turns bytes into keys. None: they stay bytes."""
+    value_deserializer: Annotated[Deserializer | DeserializerObject | None, _function()]
+    """Turns bytes into values. None: they stay bytes."""
+    default_offset_commit_callback: Annotated[Callable[..., Any] | None, _function()]
+    """Is called after asynchronous commits that have no callback of their own."""
+    group_id: Annotated[str | None, _name()]
+    """The consumer group. None: the consumer reads all partitions and commits nothing."""
+    group_instance_id: Annotated[str | None, _name()]
+    """Makes it a static member, which keeps its partitions when it restarts."""
+    enable_auto_commit: Annotated[bool, _boolean(default=True)]
+    """Whether offsets are committed automatically."""
+    exclude_internal_topics: Annotated[bool, _boolean(default=True)]
+    """Whether a pattern ignores internal topics."""
+    auto_commit_interval_ms: Annotated[int, _whole(5_000)]
+    """The time between two automatic commits."""
+    session_timeout_ms: Annotated[int, _whole(45_000, least=1)]
+    """A member without heartbeats for this long is removed from the group."""
+    heartbeat_interval_ms: Annotated[int, _whole(3_000, least=1)]
+    """The time between two heartbeats."""
+    max_poll_interval_ms: Annotated[int, _whole(300_000, least=1)]
+    """A member that does not call `poll` for this long leaves the group."""
+    # The default of kafka-python. Java's is ["range", "cooperative-sticky"].
+    partition_assignment_strategy: Annotated[
+        AssignorChoice | Iterable[AssignorChoice], Argument(("range", "roundrobin"))
+    ]
+    """How the group may assign partitions, the preferred way first."""
+    auto_offset_reset: Annotated[OffsetReset, _one_of("latest", OffsetReset)]
+    """Where to start without a valid offset. "none" raises an error instead."""
+    isolation_level: Annotated[IsolationLevel, _one_of("read_uncommitted", IsolationLevel)]
+    """Whether records of open and aborted transactions are returned."""
+    max_poll_records: Annotated[int, _whole(500, least=1)]
+    """The most records that one `poll` returns."""
+    fetch_min_bytes: Annotated[int, _whole(1)]
+    """A broker waits until it has this many bytes, or until `fetch_max_wait_ms` is over."""
+    fetch_max_wait_ms: Annotated[int, _whole(500)]
+    """How long a broker waits for `fetch_min_bytes`."""
+    fetch_max_bytes: Annotated[int, _whole(52_428_800, least=1)]
+    """Bytes of one response, and about what is kept in memory."""
+    max_partition_fetch_bytes: Annotated[int, _whole(1_048_576, least=1)]
+    """Bytes of one partition in a response."""
+    default_api_timeout_ms: Annotated[int, _whole(60_000, least=1)]
+    """The timeout of calls that pass no `timeout_ms`."""
+    check_crcs: Annotated[bool, _boolean(default=True)]
+    """Whether to check batches for damage."""
+    consumer_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
+    """Iteration ends if there is no record for this long."""
+
+
+class SerializerObject(Protocol):
+    """What kafka-python accepts in place of a function."""
+
+    def serialize(self, topic: Any, content: Any, /) -> bytes | None:
+        """Returns the bytes of a key or value. `topic` is None."""
+
+
+class DeserializerObject(Protocol):
+    """What kafka-python accepts in place of a function."""
+
+    def deserialize(self, topic: Any, content: Any, /) -> Any:
+        """Returns the key or value for these bytes. `topic` is None."""
+
+
+@dataclass(frozen=True, slots=True)
+class Argument:
+    """The default of an argument, and a function from its name and value to the value to use."""
+
+    default: Any
+    check: Callable[[str, Any], Any] = lambda _name, value: value
+
+
+def checked_values(client: str, declaration: type, given: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a value for each argument of one of the classes above. Those for security are not checked yet.
+
+    :raises KafkaConfigurationError: an argument is unknown or not valid
+    """
+    declared = _declared(declaration)
+    for name in given:
+        if name not in declared:
+            raise KafkaConfigurationError(
+                f"{name}: {client} does not have this argument; the valid ones are {', '.join(sorted(declared))}"
+            )
+    return {name: argument.check(name, given.get(name, argument.default)) for name, argument in declared.items()}
+
+
+def invalid(name: str, value: object, expected: str) -> KafkaConfigurationError:
+    """The error that names an argument, its value and what is allowed."""
+    return KafkaConfigurationError(f"{name}: {value!r} is not valid; must be {expected}")
+
+
+@cache
+def _declared(declaration: type) -> dict[str, Argument]:
+    return {
+        name: Argument(SECURITY_DEFAULTS[name]) if name in SECURITY_DEFAULTS else hint.__metadata__[0]
+        for name, hint in get_type_hints(declaration, include_extras=True).items()
+    }
+
+
+def _where(default: object, is_valid: Callable[[Any], bool], expected: str) -> Argument:
+    def check(name: str, value: Any) -> Any:
+        if not is_valid(value):
+            raise invalid(name, value, expected)
+        return value
+
+    return Argument(default, check)
+
+
+def _whole(default: int, least: int = 0, most: int = _INT32_MAX) -> Argument:
+    def is_valid(value: object) -> bool:
+        return isinstance(value, int) and not isinstance(value, bool) and least <= value <= most
+
+    return _where(default, is_valid, f"a whole number from {least} to {most}")
+
+
+def _name() -> Argument:
+    def is_valid(value: object) -> bool:
+        return value is None or (isinstance(value, str) and bool(value.strip()) and len(value) <= _NAME_LENGTH_MAX)
+
+    return _where(None, is_valid, f"a string of 1 to {_NAME_LENGTH_MAX} characters, or None")
+
+
+def _text(default: str) -> Argument:
+    return _where(default, lambda value: isinstance(value, str), "a string")
+
+
+def _boolean(*, default: bool) -> Argument:
+    return _where(default, lambda value: isinstance(value, bool), "True or False")
+
+
+def _one_of(default: object, literal: object) -> Argument:
+    allowed = get_args(literal)
+    return _where(default, lambda value: value in allowed, "one of " + ", ".join(map(repr, allowed)))
+
+
+def _function() -> Argument:
+    return Argument(None, _check_function)
+
+
+def _check_function(name: str, value: Any) -> Any:
+    """Returns the function, or one that calls the `serialize` or `deserialize` method of an object."""
+    if value is None or callable(value):
+        return value
+    for method in ("serialize", "deserialize"):
+        if callable(getattr(value, method, None)):
+            bound = getattr(value, method)
+            return lambda content: bound(None, content)
+    raise invalid(name, value, "a function")
+
+
+def _check_acks(name: str, value: Any) -> Any:
+    if isinstance(value, bool) or value not in get_args(Acks):
+        raise invalid(name, value, '"all", 1 or 0')
+    return -1 if value == "all" else value
+
+
+def _check_duration(name: str, value: Any) -> Any:
+    if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
+        raise invalid(name, value, 'a number of milliseconds, or float("inf")')
+    return value
