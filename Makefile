@@ -116,8 +116,9 @@ contract-long: dev  ## run every Kafka client while brokers are killed, 45 times
 test-upgrade: dev  ## exchange the nodes of an earlier build, BEFORE=<commit>, for this one and back, while every Kafka client works
 	BEFORE=$(or $(BEFORE),HEAD~100) $(BIN)/python -m pytest tests/contract/rolling_upgrade.py
 
-bench: dev  ## run the benchmarks and print a table
-	$(BIN)/python tests/benchmarks/run.py
+bench: dev  ## measure Klamm alone, without Java, and print a table; ROWS="1 sdk" selects rows, ROUNDS=1 and SCALE=0.1 are quicker
+	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --systems klamm --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \
+	  --scale $(or $(SCALE),1)
 
 bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/scaling.md
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)

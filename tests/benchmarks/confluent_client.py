@@ -1,4 +1,4 @@
-"""confluent-kafka in a process of its own, for kafka_throughput.py and compare/.
+"""confluent-kafka in a process of its own, for the rows of compare/.
 
 python confluent_client.py produce SERVERS TOPIC COUNT PARTITIONS SIZE ACKS [CLIENTS]
 python confluent_client.py mock TOPIC COUNT PARTITIONS SIZE ACKS
@@ -8,7 +8,7 @@ SERVERS are addresses, joined by commas. Settings of the client may follow: `127
 
 It prints "ready", waits for a line (or the end of its input) and does the work. Then it prints when it began and when
 it ended, by the clock that all processes of the machine share, and when it consumes how many records and bytes it got.
-When it produces, the line before that says how much processor time it took.
+When it produces, the line begins with the processor time that it took.
 
 `mock` does the same as `produce`, to the mock broker that librdkafka has: one more thread of this process, in C, which
 forgets what it is sent. So its rate is all that this client can do on this machine.
@@ -68,8 +68,7 @@ def produce(
     for producer in producers:
         assert producer.flush(120) == 0
     ended = time.monotonic()
-    print(time.process_time() - used)
-    print(began, ended)
+    print(time.process_time() - used, began, ended)
 
 
 def consume(servers: str, topic: str, first: int, end: int, clients: int = 1) -> None:

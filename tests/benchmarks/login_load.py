@@ -1,4 +1,4 @@
-"""Two clients in processes of their own, for logins.py.
+"""Two clients in processes of their own, for compare/rows_logins.py.
 
 python login_load.py produce SERVERS TOPIC RATE SECONDS
 python login_load.py logins HOST PORT USER PASSWORD RATE SECONDS

@@ -16,8 +16,8 @@ saved each time that rows which share a cluster have run on both systems.
 `--pages` measures nothing: it writes docs/performance.md, its charts, and docs/performance.json, to which the next part
 adds its results. `--publish` does the same after a run. Both refuse to write a page from which rows would be missing.
 
-`--scale 0.1` does a tenth of the work, for a quick look; `--systems klamm` runs only one side. Neither is ever
-published, and their results go to a separate file.
+`--scale 0.1` does a tenth of the work, for a quick look. `--systems klamm` is `make bench`: it needs no Java, and has
+more rows and another table (klamm_only.py). Neither is ever published, and their results go to a separate file.
 
 Exit code 1 if a row failed or the page was refused. builds/ compares with an earlier build of Klamm instead.
 """
@@ -31,12 +31,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from benchmarks.compare import page, results
+from benchmarks.compare import klamm_only, page, results
 from benchmarks.compare.driver import Driver
 from benchmarks.compare.page import COLUMNS, IncompleteError, cells, publish
 from benchmarks.compare.results import RowResult
-from benchmarks.compare.systems import SYSTEMS
-from benchmarks.compare.table import BY_KEY, ROWS, in_run_order
+from benchmarks.compare.systems import KLAMM, SYSTEMS
+from benchmarks.compare.table import BY_KEY
 from klamm.deploy.terminal.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[3]
@@ -48,10 +48,13 @@ DOCS: Final = REPOSITORY / "docs"
 def main() -> int:
     """Measures, saves and prints."""
     arguments = _arguments()
-    keys, systems = arguments.rows.split() or list(BY_KEY), arguments.systems.split()
-    unknown = [*(key for key in keys if key not in BY_KEY), *(name for name in systems if name not in SYSTEMS)]
+    systems = arguments.systems.split()
+    is_klamm_only = systems == [KLAMM]
+    known = klamm_only.BY_KEY if is_klamm_only else BY_KEY
+    keys = arguments.rows.split() or list(klamm_only.DEFAULT_KEYS if is_klamm_only else BY_KEY)
+    unknown = [*(key for key in keys if key not in known), *(name for name in systems if name not in SYSTEMS)]
     if unknown:
-        print(f"no such row or system: {' '.join(unknown)}; there are {' '.join((*BY_KEY, *SYSTEMS))}", file=sys.stderr)
+        print(f"no such row or system: {' '.join(unknown)}; there are {' '.join((*known, *SYSTEMS))}", file=sys.stderr)
         return 2
     is_whole = arguments.scale == 1 and set(systems) == set(SYSTEMS)
     out = arguments.out or (RESULTS if is_whole else QUICK_RESULTS)
@@ -59,10 +62,15 @@ def main() -> int:
     if arguments.pages:
         return _publish(stored)
     began = time.monotonic()
-    driver = Driver(in_run_order(set(keys)), arguments.scale, {name: SYSTEMS[name] for name in systems})
+    driver = Driver(klamm_only.in_run_order(set(keys)), arguments.scale, {name: SYSTEMS[name] for name in systems})
     driver.run(arguments.rounds, lambda: results.save(out, results.merge(stored, driver.results)))
-    rows = [line for row in ROWS if row.key in driver.results for line in cells(row, driver.results[row.key])]
-    print_table(COLUMNS, rows, title=f"Klamm beside Apache Kafka, {time.monotonic() - began:.0f} s")
+    columns, cells_of, title = (
+        (klamm_only.COLUMNS, klamm_only.cells, "Klamm")
+        if is_klamm_only
+        else (COLUMNS, cells, "Klamm beside Apache Kafka")
+    )
+    lines = [line for key, row in known.items() if key in driver.results for line in cells_of(row, driver.results[key])]
+    print_table(columns, lines, title=f"{title}, {time.monotonic() - began:.0f} s")
     for key, result in driver.results.items():
         for error in result.errors:
             print(f"row {key} failed: {error}")
@@ -85,8 +93,11 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.compare", description="Compares Klamm with Apache Kafka."
     )
-    parser.add_argument("--rows", default="", help=f"which rows, in quotes (default: {' '.join(BY_KEY)})")
-    parser.add_argument("--rounds", type=int, help="how often each row runs (default: 5, curves 3)")
+    own = " ".join(row.key for row in klamm_only.OWN_ROWS)
+    parser.add_argument(
+        "--rows", default="", help=f"which rows, in quotes (default: {' '.join(BY_KEY)}); for Klamm alone also: {own}"
+    )
+    parser.add_argument("--rounds", type=int, help="how often each row runs (default: its own number, mostly 5 or 3)")
     parser.add_argument("--scale", type=float, default=1.0, help="the share of the work to do (default: %(default)s)")
     parser.add_argument("--systems", default=" ".join(SYSTEMS), help="which systems, in quotes (default: %(default)s)")
     parser.add_argument(

@@ -173,7 +173,7 @@ class Driver:
         work.row, began, samples, is_done = row.key, time.monotonic(), list[Sample](), False
         try:
             for sample in row.run(work):
-                work.note(f"{sample.figure}: {sample.value:,.2f} {row.unit}")
+                work.note(f"{sample.figure}: {sample.value:,.2f} {row.unit_of(sample.figure)}")
                 samples.append(sample)
             if not row.alone:
                 work.delete_topics()

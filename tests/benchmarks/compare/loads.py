@@ -109,7 +109,8 @@ def produce(servers: str, topic: str, count: int, partitions: int, size: int, ac
 
     :raises ClientError: they are not.
     """
-    ((began, ended),) = run_together(CONFLUENT, [("produce", servers, topic, count, partitions, size, acks, clients)])
+    arguments = ("produce", servers, topic, count, partitions, size, acks, clients)
+    ((_, began, ended),) = run_together(CONFLUENT, [arguments])
     check_count(servers, topic, partitions, count + clients)
     return count / (ended - began)
 

@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from benchmarks.compare import loads
+from benchmarks.compare.klamm_cluster import Klamm
 from benchmarks.compare.systems import Cluster
 
 if TYPE_CHECKING:
     from benchmarks.compare.rows_cost import Memory
+    from klamm.deploy.local import LocalCluster
 
 PARTITIONS: Final = 6
 WARM_UP_RECORDS: Final = 200_000
@@ -66,8 +68,18 @@ class Work:
         """Addresses for Kafka clients."""
         return self.cluster.servers
 
+    @property
+    def local(self) -> LocalCluster:
+        """The cluster, for the rows that only Klamm runs."""
+        assert isinstance(self.cluster, Klamm)
+        return self.cluster.local
+
+    def times(self, number: int) -> int:
+        """This number of repetitions, scaled."""
+        return max(1, round(number * self.scale))
+
     def count(self, records: int) -> int:
-        """So many records, scaled, in thousands."""
+        """This many records, scaled, in thousands."""
         return max(1, round(records * self.scale / 1000)) * 1000
 
     def topic(self, partitions: int = PARTITIONS, replication_factor: int = 1) -> str:
@@ -109,7 +121,7 @@ class Work:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """`run` measures it on a cluster, its docstring tells how; all its figures have one unit."""
+    """`run` measures it on a cluster, its docstring tells how."""
 
     key: str
     title: str
@@ -128,6 +140,8 @@ class Row:
     """True if what it has measured counts even if it fails later."""
     goals: Mapping[str, Goal | None] = field(default_factory=dict)
     """For figures that differ from `goal`."""
+    units: Mapping[str, str] = field(default_factory=dict)
+    """For figures that differ from `unit`. Only rows that are not compared have any."""
 
     @property
     def more_is_better(self) -> bool:
@@ -138,6 +152,10 @@ class Row:
     def how(self) -> str:
         """How it is run, in one paragraph."""
         return " ".join((self.run.__doc__ or "").split())
+
+    def unit_of(self, figure: str) -> str:
+        """The unit of its samples."""
+        return self.units.get(figure, self.unit)
 
     def goal_of(self, figure: str) -> Goal | None:
         """What is to be reached there."""

@@ -86,7 +86,7 @@ def leader_failover(work: Work) -> Iterator[Sample]:
     must be there."""
     topic = work.topic(3, 3)
     producer = Producer({"bootstrap.servers": work.servers, "acks": "all", **loads.IMPATIENT})
-    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic)):
+    for seconds in kill_leaders(work, topic, partial(loads.acked_record, producer, topic)):
         yield Sample("kill to next acked record", seconds)
 
 
@@ -96,14 +96,14 @@ def leader_failover_by_default(work: Work) -> Iterator[Sample]:
     connected."""
     topic = work.topic(3, 3)
     producer = Producer({"bootstrap.servers": work.servers, "log_level": 0})
-    for seconds in _kill_leaders(work, topic, partial(loads.acked_record, producer, topic), CONNECTED_SECONDS):
+    for seconds in kill_leaders(work, topic, partial(loads.acked_record, producer, topic), CONNECTED_SECONDS):
         yield Sample("confluent-kafka", seconds)
     del producer
     topic = work.topic(3, 3)
     command = ["java", "-cp", KafkaTools().class_path, str(JAVA_CLIENT), work.servers, topic]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True) as java:
-        for seconds in _kill_leaders(work, topic, partial(_record_of_java, java), CONNECTED_SECONDS):
+        for seconds in kill_leaders(work, topic, partial(_record_of_java, java), CONNECTED_SECONDS):
             yield Sample("Java", seconds)
 
 
@@ -115,11 +115,11 @@ def _record_of_java(java: subprocess.Popen[str], partition: int) -> None:
         raise loads.ClientError("the Java producer has ended without an acknowledgement")
 
 
-def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None], rest_s: float = 0.0) -> Iterator[float]:
+def kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None], rest_s: float = 0.0) -> Iterator[float]:
     """The seconds from each kill until `acked_record` has written to the partition of the killed leader."""
     admin, acked = loads.admin(work.servers), [0, 0, 0]
     for _ in range(LEADER_KILLS):
-        _await_whole(work, topic, 3)
+        await_whole(work, topic, 3)
         for number in range(3):
             acked_record(number)
             acked[number] += 1
@@ -133,7 +133,7 @@ def _kill_leaders(work: Work, topic: str, acked_record: Callable[[int], None], r
         acked[partition] += 1
         work.cluster.start_node(leader)
         yield seconds
-    _await_whole(work, topic, 3)
+    await_whole(work, topic, 3)
     found = loads.end_offsets(work.servers, topic, range(3))
     if found != acked:
         raise loads.ClientError(f"{acked} records were acked, {found} are there")
@@ -147,7 +147,7 @@ def controller_failover(work: Work) -> Iterator[Sample]:
     round."""
     topic = work.topic(3, 3)
     for number in range(CONTROLLER_KILLS):
-        _await_whole(work, topic, 3)
+        await_whole(work, topic, 3)
         # What the client imports for its first request takes it half a second, which is nobody's to be measured.
         create_first(list(work.cluster.addresses.values()), f"{topic}-before-{number}")
         active = work.cluster.active_controller()
@@ -159,10 +159,11 @@ def controller_failover(work: Work) -> Iterator[Sample]:
         work.cluster.start_node(active)
         _await_in_sync(work, name, 1, 1)
         yield Sample("kill to next created topic", seconds)
-    _await_whole(work, topic, 3)
+    await_whole(work, topic, 3)
 
 
-def _await_whole(work: Work, topic: str, partitions: int) -> None:
+def await_whole(work: Work, topic: str, partitions: int) -> None:
+    """Until all replicas of the topic are in sync and all controllers have caught up."""
     _await_in_sync(work, topic, partitions, 3)
     loads.wait_until(work.cluster.quorum_is_whole, what="all controllers")
 

@@ -81,10 +81,11 @@ ROWS: Final = (
 )
 BY_KEY: Final = {row.key: row for row in ROWS}
 
+KILLING: Final = ("8", "9", "10")
 RUN_ORDER: Final = (
     *("6", "7", "11", "1", "3", "2", "4", "5", "12", "13", "14", "15"),
     *("1t", "3t", "2t", "1p", "3p", "2p", "1c", "3c", "2c"),
-    *("8", "9", "10"),
+    *KILLING,
 )
 """First those that look at a new cluster, last those that kill its nodes."""
 

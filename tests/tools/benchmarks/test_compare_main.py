@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from benchmarks.compare import __main__ as program
-from benchmarks.compare import results
+from benchmarks.compare import klamm_only, results
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, KLAMM, MakeCluster
@@ -85,3 +85,9 @@ def test_what_there_is_not_is_told(run: Run, capsys: pytest.CaptureFixture[str])
     assert run("--rows klamm") == 2
     assert run("--systems 1") == 2
     assert "no such row or system: klamm;" in capsys.readouterr().err
+
+
+def test_klamm_alone_has_more_rows_and_its_own_default(run: Run, tmp_path: Path) -> None:
+    assert run("--rows sdk") == 2, "Apache Kafka cannot run it"
+    assert run("--systems klamm") == 0
+    assert set(results.load(tmp_path / "build" / "quick.json")) == set(klamm_only.DEFAULT_KEYS) > {"1", "sdk"}

@@ -1,4 +1,4 @@
-"""Groups over Kafka's protocol: a large one from nothing to assigned, and ten thousand members that all beat.
+"""Rows for Klamm alone: a large group from nothing to assigned, and ten thousand members that all send heartbeats.
 
 The members are raw clients in one process: a library's would be the bottleneck.
 """
@@ -6,21 +6,18 @@ The members are raw clients in one process: a library's would be the bottleneck.
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from datetime import timedelta
-from pathlib import Path
+from statistics import median, quantiles
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
-
-from group_heartbeats import INTERVAL_S, measure
+from benchmarks.compare.row import Sample, Work
+from benchmarks.group_heartbeats import INTERVAL_S, measure
 from harness.kafka_client import KafkaClient, part
-from klamm.deploy.local import LocalCluster
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
 from klamm.proto.errors import ErrorCode
-from measurement import Measurement
 
 MEMBERS = 100
 JOIN_VERSION, SYNC_VERSION, HEARTBEAT_VERSION = 5, 3, 3
@@ -127,7 +124,7 @@ async def _join_all(servers: str, runs: int) -> list[float]:
 
 
 async def _coordinator(client: KafkaClient, group_id: str) -> None:
-    """Until there is one: the first to ask lets __consumer_offsets come to be."""
+    """Until there is one: the first request creates __consumer_offsets."""
     for _ in range(100):
         if not (await client.call("find_coordinator", 2, key=group_id, key_type=0)).error_code:
             return
@@ -135,18 +132,17 @@ async def _coordinator(client: KafkaClient, group_id: str) -> None:
     raise TimeoutError(f"no coordinator for {group_id}")
 
 
-def large_group(runs: int = 7) -> list[Measurement]:
-    """All of a group's members join at once; until each is assigned in one generation."""
-    with LocalCluster(brokers=1, controllers=1) as cluster:
-        samples = asyncio.run(_join_all(cluster.kafka_bootstrap_servers, runs))
-    what = f"a {MEMBERS}-member group: all join to all assigned"
-    return [Measurement(what, "s", "2 s", tuple(samples), lambda m: m.median <= 2)]
+def large_group(work: Work) -> Iterator[Sample]:
+    """One broker. The 100 members of a classic group join at once. The time runs until each is assigned in one
+    generation. This happens 3 times in each round, after one time that does not count."""
+    for seconds in asyncio.run(_join_all(work.servers, work.times(3))):
+        yield Sample("all join to all assigned", seconds)
 
 
-def many_groups(groups: int = 1000, size: int = 10, seconds: float = 30.0) -> list[Measurement]:
-    """No heartbeat may be answered later than its interval after it was due."""
-    with LocalCluster(brokers=1, controllers=1) as cluster:
-        late_ms = asyncio.run(measure(cluster, groups, size, seconds))
-    what = f"{groups:,} groups, {groups * size:,} members on one broker: a heartbeat due to its answer"
-    target = f"worst {INTERVAL_S:g} s"
-    return [Measurement(what, "ms", target, tuple(late_ms), lambda m: m.worst <= 1000 * INTERVAL_S)]
+def many_groups(work: Work) -> Iterator[Sample]:
+    """One broker; 1,000 classic groups of 10 members, each of which sends a heartbeat every 3 s, for 30 s. The delay of
+    a heartbeat runs from when it was due to its response. None may be refused."""
+    delays_ms = asyncio.run(measure(work.local, work.times(1000), 10, max(2 * INTERVAL_S, 30 * work.scale)))
+    yield Sample("median delay", median(delays_ms))
+    yield Sample("99th percentile of the delay", quantiles(delays_ms, n=100, method="inclusive")[-1])
+    yield Sample("highest delay", max(delays_ms))

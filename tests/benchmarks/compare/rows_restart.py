@@ -1,4 +1,4 @@
-"""How long producers wait for an ack while the leader of their partition is stopped in good order and started again.
+"""A row for Klamm alone: how long producers wait for an ack while their leader is shut down and started again.
 
 The leader hands over before it stops (rule 26), so this is to be some tens of milliseconds, where a killed leader costs
 some hundreds. librdkafka adds waits of its own, so no goal is set for it. It goes to the new leader after
@@ -13,15 +13,14 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from functools import partial
+from collections.abc import Iterator
 from typing import Final
 
 import confluent_kafka
-from klamm.client import Admin, NewTopic, Producer
-from klamm.deploy.local import LocalCluster
-from measurement import Measurement
+from benchmarks.compare.row import Sample, Work
+from benchmarks.compare.rows_time import await_whole
+from klamm.client import Producer
 
-TOPIC: Final = "restart"
 SLICE_S: Final = 0.005
 """A record each. Slow enough for librdkafka not to have its five requests under way: then it spins, and what is
 measured is who gets the processor."""
@@ -62,52 +61,42 @@ class Acks:
         return max(later - earlier for earlier, later in waits)
 
 
-def clean_restart(runs: int = 20) -> list[Measurement]:
-    """SIGTERM of the leader, start, a full ISR: the longest time without an ack meanwhile."""
+def clean_restart(work: Work) -> Iterator[Sample]:
+    """Three brokers, a topic of one partition with 3 replicas. Two producers send 200 records per second each with
+    acks=all. The leader gets SIGTERM and starts again. The sample is the longest time without an acknowledgement until
+    all replicas have been in sync for 2 s. This happens 7 times in each round, and no record may fail."""
+    cluster, topic, ends = work.local, work.topic(1, 3), threading.Event()
     acks = {"SDK": Acks(), "confluent-kafka": Acks()}
-    waits_s: dict[str, list[float]] = {name: [] for name in acks}
-    ends = threading.Event()
-    with LocalCluster() as cluster:
-        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-            admin.create_topics([NewTopic(TOPIC, 1, 3)])
-        senders = [
-            threading.Thread(target=_send_sdk, args=(cluster.bootstrap_servers, acks["SDK"], ends)),
-            threading.Thread(
-                target=_send_confluent, args=(cluster.kafka_bootstrap_servers, acks["confluent-kafka"], ends)
-            ),
-        ]
-        for sender in senders:
-            sender.start()
-        try:
-            for _ in range(runs):
-                cluster.wait_until(partial(_is_in_sync, cluster), what="a full ISR")
-                time.sleep(STEADY_S)
-                leader = cluster.wait_until(lambda: cluster.leader_of(TOPIC), what="a leader")
-                began = time.monotonic()
-                cluster.restart(leader)
-                cluster.wait_until(partial(_is_in_sync, cluster), what="a full ISR")
-                time.sleep(STEADY_S)
-                for name, each in acks.items():
-                    waits_s[name].append(each.longest_wait_s(began, time.monotonic()))
-        finally:
-            ends.set()
-            for sender in senders:
-                sender.join()
-    sdk_s, confluent_s = (tuple(waits) for waits in waits_s.values())
-    what = "clean restart of a leader: longest time without an ack, acks=all"
-    return [
-        Measurement(what, "s", "median 0.2 s, worst 1 s", sdk_s, lambda m: m.median <= 0.2 and m.worst <= 1),
-        Measurement(f"{what}, confluent-kafka", "s", "", confluent_s, None),
+    senders = [
+        threading.Thread(target=_send_sdk, args=(cluster.bootstrap_servers, topic, acks["SDK"], ends)),
+        threading.Thread(target=_send_confluent, args=(work.servers, topic, acks["confluent-kafka"], ends)),
     ]
+    for sender in senders:
+        sender.start()
+    try:
+        time.sleep(STEADY_S)
+        for _ in range(work.times(7)):
+            leader = cluster.wait_until(lambda: cluster.leader_of(topic), what="a leader")
+            began = time.monotonic()
+            cluster.restart(leader)
+            await_whole(work, topic, 1)
+            time.sleep(STEADY_S)
+            ended = time.monotonic()
+            for name, each in acks.items():
+                yield Sample(name, each.longest_wait_s(began, ended))
+    finally:
+        ends.set()
+        for sender in senders:
+            sender.join()
 
 
-def _send_sdk(servers: str, acks: Acks, ends: threading.Event) -> None:
+def _send_sdk(servers: str, topic: str, acks: Acks, ends: threading.Event) -> None:
     with Producer(bootstrap_servers=servers, acks="all") as producer:
         while not ends.wait(SLICE_S):
-            producer.send(TOPIC, b"record").add_callback(acks.acked).add_errback(acks.failed)
+            producer.send(topic, b"record").add_callback(acks.acked).add_errback(acks.failed)
 
 
-def _send_confluent(servers: str, acks: Acks, ends: threading.Event) -> None:
+def _send_confluent(servers: str, topic: str, acks: Acks, ends: threading.Event) -> None:
     producer = confluent_kafka.Producer(
         {
             "bootstrap.servers": servers,
@@ -117,11 +106,6 @@ def _send_confluent(servers: str, acks: Acks, ends: threading.Event) -> None:
         }
     )
     while not ends.is_set():
-        producer.produce(TOPIC, b"record", on_delivery=acks.delivered)
+        producer.produce(topic, b"record", on_delivery=acks.delivered)
         producer.poll(SLICE_S)  # returns early for a report, so that no ack waits for the next record
     producer.flush()
-
-
-def _is_in_sync(cluster: LocalCluster) -> bool:
-    partition = cluster.partition(TOPIC)
-    return partition is not None and len(partition.isr) == 3
