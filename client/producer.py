@@ -143,9 +143,9 @@ class Producer(TransactionMethods):
         finally:
             self._core.end_flush(flush)
         # A finished record may not have been reported to its waiters yet. The event loop does both in one iteration.
-        told = Waiter()
-        self._thread.loop.call_soon_threadsafe(told.wake)
-        if not told.wait(None if deadline is None else max(_TURN_S, deadline - time.monotonic())):
+        reported = Waiter()
+        self._thread.loop.call_soon_threadsafe(reported.wake)
+        if not reported.wait(None if deadline is None else max(_TURN_S, deadline - time.monotonic())):
             raise KafkaTimeoutError(f"flush: some callbacks were still running after {timeout} s")
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:

@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 
 Polled = dict[TopicPartition, list[ConsumerRecord]]
 
-_MISSING_TOLD_AFTER_MS: Final = 1000
+_MISSING_WARNING_DELAY_MS: Final = 1000
 """Programs often start together, so a topic may be created a moment after its consumer."""
 
 
@@ -368,8 +368,8 @@ class ConsumerCore:
     async def _keep_looking(self) -> None:
         """Requests metadata until all subscribed topics exist. A topic can be created after its consumer."""
         backoff = Backoff(self.cluster.random, initial_ms=50)
-        tell_at_ms = self.cluster.clock.monotonic_ms() + _MISSING_TOLD_AFTER_MS
-        told = False
+        warn_at_ms = self.cluster.clock.monotonic_ms() + _MISSING_WARNING_DELAY_MS
+        has_warned = False
         while not self.closed and self._misses_topics:
             try:
                 await self.cluster.refresh(self._missing_topics())
@@ -384,9 +384,9 @@ class ConsumerCore:
                 if self._refused is not None:
                     self._on_data()
                     return
-                if not told and self.cluster.clock.monotonic_ms() >= tell_at_ms:
-                    told = True
-                    self._tell_missing()
+                if not has_warned and self.cluster.clock.monotonic_ms() >= warn_at_ms:
+                    has_warned = True
+                    self._warn_of_missing_topics()
             await asyncio.sleep(self.cluster.pause_ms(backoff.next_ms()) / 1000)
 
     def _hidden_topic(self) -> KafkaError | None:
@@ -404,7 +404,7 @@ class ConsumerCore:
             return None
         return error_for(code, f"topic {topic!r}: {code.message}")
 
-    def _tell_missing(self) -> None:
+    def _warn_of_missing_topics(self) -> None:
         """A mistyped name would otherwise look like a topic without records."""
         for name in self._missing_topics():
             code = self.cluster.cache.topic_errors.get(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

@@ -34,7 +34,7 @@ class _Topic:
     # The metadata offset and the encoded description of the last response. The description is empty if a hint has
     # changed the leader since.
     end_offset: int = field(compare=False)
-    told: bytes = field(compare=False)
+    serialized: bytes = field(compare=False)
 
 
 class MetadataCache:
@@ -94,9 +94,9 @@ class MetadataCache:
             self.controller_id = response.controller_id if response.controller_id != NONE_ID else None
             self.brokers = {broker.broker_id: broker_info(broker) for broker in response.brokers}
         topics = dict(self._topics)
-        told = {}
+        errors = {}
         for description in response.topics:
-            told[description.name] = ErrorCode.of(description.error_code)
+            errors[description.name] = ErrorCode.of(description.error_code)
             known = topics.get(description.name)
             if known is not None and known.end_offset > end_offset:
                 continue
@@ -105,9 +105,9 @@ class MetadataCache:
                 continue
             topics[description.name] = _topic(description, end_offset, known)
         if asked is None and end_offset >= self.end_offset:
-            topics = {name: topic for name, topic in topics.items() if name in told}
+            topics = {name: topic for name, topic in topics.items() if name in errors}
             self.topic_errors = {}
-        self.topic_errors = {name: error for name, error in (self.topic_errors | told).items() if error}
+        self.topic_errors = {name: error for name, error in (self.topic_errors | errors).items() if error}
         self._topics = topics
         changed = before != (self.brokers, topics, self.topic_errors)
         self.version += changed
@@ -134,7 +134,7 @@ class MetadataCache:
         partitions = list(topic.info.partitions)
         partitions[topic_partition.partition] = known._replace(leader=hint.leader_id, leader_epoch=hint.leader_epoch)
         info = topic.info._replace(partitions=tuple(partitions))
-        hinted = replace(topic, info=info, leaders=tuple(leaders), told=b"")
+        hinted = replace(topic, info=info, leaders=tuple(leaders), serialized=b"")
         self._topics = self._topics | {topic_partition.topic: hinted}
         broker = self.brokers.get(hint.leader_id)
         if hint.host and (broker is None or (broker.host, broker.port) != (hint.host, hint.port)):
@@ -145,8 +145,8 @@ class MetadataCache:
 
 
 def _topic(description: TopicDescription, end_offset: int, known: _Topic | None) -> _Topic:
-    told = description.SerializeToString()
-    if known is not None and told == known.told:
+    serialized = description.SerializeToString()
+    if known is not None and serialized == known.serialized:
         # The usual case. Decoding a thousand topics again would take as long as a failover, during which metadata is
         # requested often.
         return replace(known, end_offset=end_offset)
@@ -162,7 +162,9 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
                 info = before  # a leader hint was faster than the metadata of this broker
         partitions.append(info)
     leaders = tuple(None if entry.leader is None else Leader(entry.leader, entry.leader_epoch) for entry in partitions)
-    return _Topic(TopicInfo(name, topic_id, description.is_internal, tuple(partitions)), leaders, end_offset, told)
+    return _Topic(
+        TopicInfo(name, topic_id, description.is_internal, tuple(partitions)), leaders, end_offset, serialized
+    )
 
 
 def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo:

@@ -13,12 +13,12 @@ from chaos.history.history import CompactedLog, LogEntry, ReplicaLog
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches, check_batch
 
-_COMPLAINT: Final = re.compile(
+_UNEXPECTED_ERROR: Final = re.compile(
     r"Traceback \(most recent call last\)|\bCRITICAL\b|invariant|Fatal Python error|Exception ignored"
     r"|certificates_not_exchanged"
 )
 """What no node may ever log, whatever was done to it."""
-_COMPLAINTS_SHOWN_MAX: Final = 20
+_ERRORS_SHOWN_MAX: Final = 20
 _LINES_AFTER: Final = 25
 
 
@@ -108,7 +108,7 @@ def read_compacted_logs(
             yield CompactedLog(broker, topic, partition, high_watermarks[partition], end, records, committed)
 
 
-def complaints_in_logs(logs: Mapping[str, Path]) -> list[str]:
+def unexpected_errors_in_logs(logs: Mapping[str, Path]) -> list[str]:
     """What nodes logged that none may log: the node, the place in its log, the words. `logs` by node."""
     found = []
     for node, path in logs.items():
@@ -116,7 +116,7 @@ def complaints_in_logs(logs: Mapping[str, Path]) -> list[str]:
             continue
         lines = path.read_text(encoding="utf-8", errors="replace").splitlines()
         for index, line in enumerate(lines):
-            if _COMPLAINT.search(line):
+            if _UNEXPECTED_ERROR.search(line):
                 words = "\n    ".join(lines[max(0, index - 1) : index + _LINES_AFTER])
                 found.append(f"{node} logged, in line {index + 1} of {path}:\n    {words}")
-    return found[:_COMPLAINTS_SHOWN_MAX]
+    return found[:_ERRORS_SHOWN_MAX]

@@ -14,7 +14,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
-from chaos.aftermath import DamagedReplicaError, complaints_in_logs, read_replicas
+from chaos.aftermath import DamagedReplicaError, read_replicas, unexpected_errors_in_logs
 from chaos.client import Spot
 from chaos.client_program import KLAMM, LIBRARIES
 from chaos.cluster import BROKERS_MAX, CONTROLLERS, MIN_ISR, HostedCluster
@@ -136,7 +136,7 @@ class Campaign:
             self._inflict(cluster, network, fleet, copying, history)
             self._look_at_the_end(cluster, fleet, copying, history)
         logs = {spec.name: spec.log_path for spec in cluster.layout.nodes}
-        self._result.trouble += complaints_in_logs(logs)
+        self._result.trouble += unexpected_errors_in_logs(logs)
         self._say("checking the history")
         self._result.verdict = verdict = check(HistoryFile(settings.folder / "history.jsonl"))
         kills_clients = settings.kinds is None or FaultKind.KILL_CLIENT in settings.kinds
@@ -187,10 +187,10 @@ class Campaign:
         self._say("faults have healed; waiting for the cluster to be whole")
         try:
             cluster.wait_until(
-                lambda: not cluster.complaints(), timeout_s=WHOLE_SECONDS_MAX, what="the cluster to be whole"
+                lambda: not cluster.problems(), timeout_s=WHOLE_SECONDS_MAX, what="the cluster to be whole"
             )
         except WaitTimeoutError as error:
-            result.trouble.append(f"liveness: {error}: {'; '.join(cluster.complaints())}")
+            result.trouble.append(f"liveness: {error}: {'; '.join(cluster.problems())}")
         self._say("stopping the clients")
         result.trouble += fleet.stop()
         self._say("the copiers come to the end of their input")

@@ -109,9 +109,9 @@ class ConfluentClient:
             result.outcome, result.error, result.fatal = "unknown", str(error), bool(error.args[0].fatal())
             return result
         for message in messages:
-            news = message.error()
-            if news is not None:  # of brokers and coordinators; no record was lost by it
-                result.error, result.fatal = str(news), result.fatal or bool(news.fatal())
+            event_error = message.error()
+            if event_error is not None:  # of brokers and coordinators; no record was lost by it
+                result.error, result.fatal = str(event_error), result.fatal or bool(event_error.fatal())
                 continue
             topic, partition, offset, value = message.topic(), message.partition(), message.offset(), message.value()
             assert topic is not None and partition is not None and offset is not None and value is not None

@@ -241,7 +241,7 @@ class HostedCluster:
         """The name of the active controller; None if there is none."""
         return self.observer.active_controller()
 
-    def complaints(self) -> list[str]:
+    def problems(self) -> list[str]:
         """What keeps the cluster from being whole, in words; nothing if it is whole."""
         found = [f"{spec.name} does not run" for spec in self.member_specs if not self.is_running(spec)]
         quorum = self.observer.quorum()

@@ -21,12 +21,12 @@ def isolation(host: str, hosts: Iterable[str]) -> frozenset[Way]:
     return both_ways([host], hosts)
 
 
-def deafness(host: str, hosts: Iterable[str]) -> frozenset[Way]:
+def inbound_cut(host: str, hosts: Iterable[str]) -> frozenset[Way]:
     """The host hears nobody, and all hear it."""
     return frozenset(Way(other, host) for other in hosts if other != host)
 
 
-def muteness(host: str, hosts: Iterable[str]) -> frozenset[Way]:
+def outbound_cut(host: str, hosts: Iterable[str]) -> frozenset[Way]:
     """The host hears all, and nobody hears it."""
     return frozenset(Way(host, other) for other in hosts if other != host)
 

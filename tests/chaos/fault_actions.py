@@ -7,7 +7,7 @@ from random import Random
 from typing import Final
 
 from chaos.broker_membership import join_and_leave
-from chaos.cuts import both_ways, deafness, halves, isolation, majority_ring, muteness
+from chaos.cuts import both_ways, halves, inbound_cut, isolation, majority_ring, outbound_cut
 from chaos.fault_runner import Action, Arena, Note, Passed
 from chaos.fleet import HOST
 from chaos.nemesis import FaultKind, PlannedFault
@@ -120,8 +120,8 @@ def _ways(arena: Arena, kind: FaultKind, random: Random) -> tuple[str, str, froz
         case FaultKind.CUT_ONE_WAY:
             node = random.choice(nodes)
             if random.random() < 0.5:
-                return node, f"it hears nobody; {beside}", deafness(node, hosts)
-            return node, f"nobody hears it; {beside}", muteness(node, hosts)
+                return node, f"it hears nobody; {beside}", inbound_cut(node, hosts)
+            return node, f"nobody hears it; {beside}", outbound_cut(node, hosts)
         case FaultKind.CUT_HALVES | FaultKind.CUT_MAJORITY_RING:
             random.shuffle(hosts)
             if kind is FaultKind.CUT_MAJORITY_RING:

@@ -164,7 +164,7 @@ def test_what_kafka_python_asks_of_logs_producers_and_controllers(
     assert described["partitions"][0]["replica_nodes"] == [leader]
 
 
-def test_what_there_is_none_of_is_told_in_kafkas_words(admin: AdminClient, kafka_python: KafkaAdminClient) -> None:
+def test_what_does_not_exist_is_reported_in_kafkas_words(admin: AdminClient, kafka_python: KafkaAdminClient) -> None:
     pattern = (ResourceType.TOPIC, "a", ResourcePatternType.LITERAL)
     acl = AclBinding(*pattern, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW)
     assert refusal(admin.create_acls([acl])[acl]) == KafkaError.SECURITY_DISABLED

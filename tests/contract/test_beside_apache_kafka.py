@@ -252,8 +252,8 @@ def test_dump_log_reads_our_index_and_snapshot(tmp_path: Path) -> None:
     end(log, 7, epoch=4, version=2, commits=False, coordinator_epoch=5)
     log.close()
     files = ",".join(map(str, [*tmp_path.glob("*.txnindex"), *tmp_path.glob("*.snapshot"), *tmp_path.glob("*.log")]))
-    told = tools.run("kafka-dump-log", "--files", files, "--print-data-log")
-    assert "producerId: 7 firstOffset: 0 lastOffset: 2 lastStableOffset: 1" in told
-    assert "producerId: 7 producerEpoch: 4 coordinatorEpoch: 5 currentTxnFirstOffset: OptionalLong.empty" in told
-    assert "producerId: 8 producerEpoch: 0 coordinatorEpoch: -1 currentTxnFirstOffset: OptionalLong[1]" in told
-    assert "endTxnMarker: ABORT coordinatorEpoch: 5" in told
+    output = tools.run("kafka-dump-log", "--files", files, "--print-data-log")
+    assert "producerId: 7 firstOffset: 0 lastOffset: 2 lastStableOffset: 1" in output
+    assert "producerId: 7 producerEpoch: 4 coordinatorEpoch: 5 currentTxnFirstOffset: OptionalLong.empty" in output
+    assert "producerId: 8 producerEpoch: 0 coordinatorEpoch: -1 currentTxnFirstOffset: OptionalLong[1]" in output
+    assert "endTxnMarker: ABORT coordinatorEpoch: 5" in output

@@ -54,7 +54,7 @@ def admin(servers: str) -> Iterator[AdminClient]:
     yield AdminClient({"bootstrap.servers": servers})
 
 
-def test_a_program_is_told_nothing_about_telemetry(servers: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_program_logs_nothing_about_telemetry(servers: str, caplog: pytest.LogCaptureFixture) -> None:
     """Where an empty subscription has an id, librdkafka prints a line for each client that begins."""
     caplog.set_level(logging.DEBUG)
     producer = Producer({"bootstrap.servers": servers, "debug": "telemetry"}, logger=logging.getLogger("telemetry"))

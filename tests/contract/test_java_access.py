@@ -46,8 +46,8 @@ def test_kafka_configs_for_users_clients_and_addresses(tools: KafkaTools, at: tu
         ("--entity-type", "ips", "--entity-name", "10.0.0.1"): "connection_creation_rate=5",
     }
     for entity, limits in changes.items():
-        told = tools.run("kafka-configs", *at, "--alter", *entity, "--add-config", limits)
-        assert "Completed updating" in told
+        output = tools.run("kafka-configs", *at, "--alter", *entity, "--add-config", limits)
+        assert "Completed updating" in output
     password = "SCRAM-SHA-512=[iterations=8192,password=a-long-secret]"
     tools.run(
         "kafka-configs", *at, "--alter", "--entity-type", "users", "--entity-name", "ann", "--add-config", password

@@ -123,7 +123,7 @@ def _replicas(cluster: LocalCluster, topic: str) -> list[int]:
     return [] if partition is None else list(partition.replicas)
 
 
-def test_what_a_cluster_has_not_is_told_and_which_release_it_is_like(tools: KafkaTools, servers: str) -> None:
+def test_tools_report_what_a_cluster_lacks_and_which_release_it_is_like(tools: KafkaTools, servers: str) -> None:
     at = ("--bootstrap-server", servers)
     levels = tools.run("kafka-features", *at, "describe")
     assert "FinalizedVersionLevel: 4.1-IV1" in levels
@@ -141,7 +141,7 @@ def test_what_a_cluster_has_not_is_told_and_which_release_it_is_like(tools: Kafk
         assert error in done.stdout + done.stderr
 
 
-def test_a_tool_that_fails_is_told_from_one_that_works(tools: KafkaTools) -> None:
+def test_the_failure_of_a_tool_is_noticed(tools: KafkaTools) -> None:
     """All of them run in one JVM, which has to notice it, and to go on."""
     mistaken = tools.call("kafka-topics", "--no-such-option")
     assert mistaken.returncode == 1 and "no-such-option" in mistaken.stderr
@@ -178,9 +178,9 @@ def test_dump_log_reads_our_segments(tools: KafkaTools, one_broker: LocalCluster
 
     def written() -> list[str]:
         """The states of the transaction. The last one is written a little after the others."""
-        told = tools.run("kafka-dump-log", "--files", str(states[0]), "--transaction-log-decoder")
-        assert f'"topic":"{name}","partitionIds":[0]' in told
-        own = "\n".join(line for line in told.splitlines() if name in line)  # other tests may share the partition
+        output = tools.run("kafka-dump-log", "--files", str(states[0]), "--transaction-log-decoder")
+        assert f'"topic":"{name}","partitionIds":[0]' in output
+        own = "\n".join(line for line in output.splitlines() if name in line)  # other tests may share the partition
         return re.findall(r'"transactionStatus":(\d)', own)
 
     empty_ongoing_prepared_committed = ["0", "1", "2", "4"]

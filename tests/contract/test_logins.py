@@ -304,7 +304,7 @@ def test_the_command_line_logs_in_with_a_file(broker: SecureBroker, name: str, t
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
-def test_a_wrong_password_is_told_as_such(broker: SecureBroker, mechanism: str) -> None:
+def test_a_wrong_password_is_reported_as_such(broker: SecureBroker, mechanism: str) -> None:
     errors: list[KafkaError] = []
     config = {"error_cb": errors.append, "log_level": 0}
     admin = AdminClient(broker.of_librdkafka(mechanism, "wrong") | config)
@@ -313,7 +313,7 @@ def test_a_wrong_password_is_told_as_such(broker: SecureBroker, mechanism: str) 
     assert f"invalid credentials with SASL mechanism {mechanism}" in errors[0].str()
 
 
-def test_a_refused_token_is_told_as_such(broker: SecureBroker) -> None:
+def test_a_refused_token_is_reported_as_such(broker: SecureBroker) -> None:
     errors: list[KafkaError] = []
     config = broker.of_librdkafka("OAUTHBEARER") | {"error_cb": errors.append, "log_level": 0}
     config["oauth_cb"] = lambda _: (broker.provider.token(exp=1), time.time() + 3600)

@@ -121,9 +121,11 @@ class ClassicClient(Client):
         if synced.error is not ErrorCode.NONE:
             self._failed(synced.error)
             return False
-        told = frozenset(ConsumerProtocolAssignment.decode(synced.assignment).partitions if synced.assignment else ())
-        revoked = self.owned - told
-        self.owned = told
+        assigned = frozenset(
+            ConsumerProtocolAssignment.decode(synced.assignment).partitions if synced.assignment else ()
+        )
+        revoked = self.owned - assigned
+        self.owned = assigned
         return not revoked or await self.join()
 
     def _share_out(self, joined: JoinResult) -> Mapping[str, bytes]:

@@ -62,7 +62,7 @@ class Replica:
 
 
 class ReplicatedStateLog:
-    """See the module's docstring. Offsets count batches."""
+    """A model of the replicated partition that holds a coordinator's state. Offsets count batches."""
 
     def __init__(
         self, brokers: Sequence[int] = (1,), *, auto: bool = True, min_isr: int = 1, topic: str = OFFSETS_TOPIC

@@ -33,7 +33,7 @@ class _Pending:
 
 
 class TransactionalId:
-    """See the module. Everything that the state machine does is checked against the rules that always hold."""
+    """One transactional id and its log. Each step of the state machine is checked against the invariants."""
 
     def __init__(self, *, epoch_max: int = PRODUCER_EPOCH_MAX, expiration_ms: int = 7 * DAY_MS) -> None:
         self.clock = FakeClock(now_ms=1_000_000)

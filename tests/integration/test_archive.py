@@ -390,7 +390,7 @@ def test_a_backup_without_some_rights_says_what_it_lacks(tmp_path: Path) -> None
         assert [reason.partition(":")[0] for reason in copied.skipped] == ["secret"]
 
 
-def test_a_damaged_backup_is_told(source: str, tmp_path: Path) -> None:
+def test_a_damaged_backup_is_reported(source: str, tmp_path: Path) -> None:
     folder = tmp_path / "backup"
     asyncio.run(back_up(folder, ["orders"], bootstrap_servers=source))
     (path, *_) = Archive(folder).partition("orders", 0).files()

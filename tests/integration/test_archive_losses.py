@@ -174,9 +174,9 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     assert settings_of(admin, topic)["retention.ms"] == "-1"
 
 
-@pytest.mark.parametrize(("kept_ms", "is_told"), [("1", True), ("86400000", False)])
-def test_tombstones_that_may_be_gone_are_told_by_both_commands(
-    kept_ms: str, is_told: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("kept_ms", "is_reported"), [("1", True), ("86400000", False)])
+def test_both_commands_report_tombstones_that_may_be_gone(
+    kept_ms: str, is_reported: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = f"keys-{kept_ms}"
     eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
@@ -195,13 +195,13 @@ def test_tombstones_that_may_be_gone_are_told_by_both_commands(
         asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
     asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
     manifest = Archive(tmp_path / "interrupted").read()
-    assert manifest is not None and manifest.topics[0].may_lack_deletions == is_told
+    assert manifest is not None and manifest.topics[0].may_lack_deletions == is_reported
     copied = asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
-    assert (copied.may_lack_deletions, copied.renamed) == ([name] * is_told, {})  # compaction cuts no log back
+    assert (copied.may_lack_deletions, copied.renamed) == ([name] * is_reported, {})  # compaction cuts no log back
     asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
     admin.delete_topics([name])
     restored = asyncio.run(restore(tmp_path / "nightly", [name], bootstrap_servers=servers))
-    assert restored.may_lack_deletions == [name] * is_told
+    assert restored.may_lack_deletions == [name] * is_reported
 
 
 def test_a_lost_file_is_noticed_by_both_commands(servers: str, admin: Admin, tmp_path: Path) -> None:

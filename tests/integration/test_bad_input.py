@@ -86,7 +86,7 @@ def test_invalid_topic_name(cluster: LocalCluster, name: str) -> None:
     assert re.search(r"empty|'\.' or '\.\.'|illegal|ASCII|longer|long", str(error)), str(error)
 
 
-def test_a_producer_of_an_invalid_topic_is_told_so(cluster: LocalCluster) -> None:
+def test_a_producer_of_an_invalid_topic_gets_an_error(cluster: LocalCluster) -> None:
     async def main() -> None:
         patient = {"max_block_ms": PATIENT_MS, "delivery_timeout_ms": PATIENT_MS}
         async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **patient) as producer:
@@ -121,7 +121,7 @@ def test_a_refused_topic_does_not_fail_its_neighbours(admin: Admin) -> None:
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "complaint"),
+    ("key", "value", "message"),
     [
         ("retention.sm", "1", "retention.ms"),  # says what was meant
         ("no.such.thing", "1", "no.such.thing"),
@@ -136,23 +136,23 @@ def test_a_refused_topic_does_not_fail_its_neighbours(admin: Admin) -> None:
     ],
 )
 def test_configuration_that_cannot_be(
-    cluster: LocalCluster, admin: Admin, topic: str, key: str, value: str, complaint: str
+    cluster: LocalCluster, admin: Admin, topic: str, key: str, value: str, message: str
 ) -> None:
     error = _refused(cluster, NewTopic("configured", 1, 1, topic_configs={key: value}))
     assert error.error_code is ErrorCode.INVALID_CONFIG
-    assert complaint in str(error)
+    assert message in str(error)
     resource = ConfigResource(ConfigResourceType.TOPIC, topic)
     before = admin.describe_configs([resource])
     with pytest.raises(KafkaError) as caught:
         altered = {key: value, "retention.bytes": "12345"}
         admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, altered)])
     assert caught.value.error_code is ErrorCode.INVALID_CONFIG
-    assert complaint in str(caught.value)
+    assert message in str(caught.value)
     assert admin.describe_configs([resource]) == before, "all of a resource is altered, or nothing"
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         (["topics", "create", "a b"], "a b"),
         (["topics", "create", "t", "--partitions", "0"], "artitions"),
@@ -161,10 +161,10 @@ def test_configuration_that_cannot_be(
         (["topics", "describe", "no-such-topic"], "no-such-topic"),
     ],
 )
-def test_the_command_line_says_it_in_words(cluster: LocalCluster, arguments: list[str], complaint: str) -> None:
+def test_the_command_line_says_it_in_words(cluster: LocalCluster, arguments: list[str], message: str) -> None:
     done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers)
     assert done.returncode in (1, 2)
-    assert complaint in done.stderr
+    assert message in done.stderr
     assert len(done.stderr.splitlines()) <= 8, "an answer, not a stack trace"
     assert "Traceback" not in done.stderr + done.stdout
 
@@ -201,7 +201,7 @@ _GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=NOW_MS))
 
 
 @pytest.mark.parametrize(
-    ("records", "error", "complaint"),
+    ("records", "error", "message"),
     [
         (lying_batch(crc=0x12345678, sign=False), ErrorCode.CORRUPT_MESSAGE, "CRC"),
         (_GOOD[:-1] + bytes([_GOOD[-1] ^ 1]), ErrorCode.CORRUPT_MESSAGE, "CRC"),
@@ -236,7 +236,7 @@ _GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=NOW_MS))
     ],
 )
 def test_batch_that_is_not_what_its_header_says(
-    cluster: LocalCluster, shared_topic: str, records: bytes, error: ErrorCode, complaint: str
+    cluster: LocalCluster, shared_topic: str, records: bytes, error: ErrorCode, message: str
 ) -> None:
     with raw_leader(cluster, shared_topic) as broker:
         assert broker.produce(shared_topic, _GOOD).error_code == 0
@@ -244,7 +244,7 @@ def test_batch_that_is_not_what_its_header_says(
         for acks in (-1, 1):
             response = broker.produce(shared_topic, records, acks=acks)
             assert response.error_code == error, response
-            assert complaint in response.error_message
+            assert message in response.error_message
             assert response.base_offset == -1
         assert broker.produce(shared_topic, _GOOD).base_offset == end_offset, "nothing of it was appended"
         assert served_offsets(broker.fetch(shared_topic, end_offset - 3).records)[:6] == [

@@ -265,7 +265,7 @@ def test_a_flood_of_fetches_that_is_never_read(cluster: LocalCluster) -> None:
     with ExitStack() as stack:
         for _ in range(clients):
             node = cluster.layout.node(1)
-            stack.enter_context(_DeafClient(node.host, node.port, request, fetches))
+            stack.enter_context(_NonReadingClient(node.host, node.port, request, fetches))
         peak = 0
 
         def measure() -> None:
@@ -281,7 +281,7 @@ def test_a_flood_of_fetches_that_is_never_read(cluster: LocalCluster) -> None:
     _assert_served(cluster)
 
 
-class _DeafClient:
+class _NonReadingClient:
     """Speaks just enough HTTP/2 to start many calls, and never reads a byte: its socket's buffer fills, then the
     broker's.
     """

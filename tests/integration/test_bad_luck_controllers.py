@@ -179,9 +179,9 @@ def test_rule_25_a_damaged_file_stops_the_controller_with_its_name(
     for number, damage in enumerate(_DAMAGES[file_name]):
         damaged = damage(bytearray(sound))
         path.write_bytes(damaged)
-        complaint = _refusal(cluster, victim) if number else _start_and_fail(cluster, victim)
-        assert str(path) in complaint, f"damage {number}"
-        assert "readmit" in complaint
+        message = _refusal(cluster, victim) if number else _start_and_fail(cluster, victim)
+        assert str(path) in message, f"damage {number}"
+        assert "readmit" in message
         assert path.read_bytes() == damaged, "it is left for its owner to look at"
     _change_metadata(cluster, 1)
     records.assert_all_there()
@@ -192,9 +192,9 @@ def test_rule_25_a_missing_file_stops_the_controller_with_its_name(cluster: Loca
         path = cluster.layout.node(victim).data_folder / file_name
         sound = path.read_bytes()
         path.unlink()
-        complaint = _start_and_fail(cluster, victim) if file_name == JOURNAL else _refusal(cluster, victim)
-        assert str(path) in complaint
-        assert "readmit" in complaint
+        message = _start_and_fail(cluster, victim) if file_name == JOURNAL else _refusal(cluster, victim)
+        assert str(path) in message
+        assert "readmit" in message
         path.write_bytes(sound)
     _change_metadata(cluster, 1)
 

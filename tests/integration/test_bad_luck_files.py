@@ -185,7 +185,7 @@ def _run(config: Path) -> subprocess.CompletedProcess[str]:
     return run_node("klamm.broker", config)
 
 
-def _complaint(done: subprocess.CompletedProcess[str], *, code: int = 1) -> str:
+def _error_message(done: subprocess.CompletedProcess[str], *, code: int = 1) -> str:
     """The one line for the user among the log lines. Code 2: another start would end in the same way."""
     assert done.returncode == code
     assert "READY" not in done.stdout
@@ -212,8 +212,8 @@ def test_damaged_meta_properties(cluster: LocalCluster, alone: AckedRecords) -> 
     sound = path.read_bytes()
     for content in (b"", b"version=1\nnode.id=one\ndirectory.id=x\n", b"version=9\n", b"\xff\xfe\x00\x01", sound[:30]):
         path.write_bytes(content)
-        complaint = _complaint(_run(cluster.layout.node(1).config_path), code=2)
-        assert str(path) in complaint
+        message = _error_message(_run(cluster.layout.node(1).config_path), code=2)
+        assert str(path) in message
         assert path.read_bytes() == content, "it is left for its owner to look at"
     path.write_bytes(sound)
     _goes_on(cluster, alone)
@@ -233,26 +233,26 @@ def test_rule_19_a_folder_that_lost_its_meta_properties_is_another_disk(
 
 
 def test_data_folder_in_use(cluster: LocalCluster, alone: AckedRecords, tmp_path: Path) -> None:
-    complaint = _complaint(_run(_config(cluster, tmp_path / "second")))
-    assert f"{_data(cluster)} is in use by process {cluster.pid_of(1)}" in complaint
-    assert "log.dirs" in complaint
+    message = _error_message(_run(_config(cluster, tmp_path / "second")))
+    assert f"{_data(cluster)} is in use by process {cluster.pid_of(1)}" in message
+    assert "log.dirs" in message
     alone.produce(1)
     alone.assert_all_there()
 
 
 def test_data_folder_of_another_broker(cluster: LocalCluster, alone: AckedRecords, tmp_path: Path) -> None:
     cluster.stop_node(1)
-    complaint = _complaint(_run(_config(cluster, tmp_path / "other", node_id="7")), code=2)
-    assert "has the data of broker 1, not of broker 7" in complaint
-    assert "log.dirs" in complaint
+    message = _error_message(_run(_config(cluster, tmp_path / "other", node_id="7")), code=2)
+    assert "has the data of broker 1, not of broker 7" in message
+    assert "log.dirs" in message
     _goes_on(cluster, alone)
 
 
 def test_rule_11_a_broker_with_anothers_id(cluster: LocalCluster, alone: AckedRecords, tmp_path: Path) -> None:
     pid = cluster.pid_of(1)
-    complaint = _complaint(_run(_config(cluster, tmp_path / "twin", log_dirs=str(tmp_path / "data"))))
-    assert "another running process is registered with broker id 1" in complaint
-    assert "node.id" in complaint, f"it does not say what to do: {complaint}"
+    message = _error_message(_run(_config(cluster, tmp_path / "twin", log_dirs=str(tmp_path / "data"))))
+    assert "another running process is registered with broker id 1" in message
+    assert "node.id" in message, f"it does not say what to do: {message}"
     assert cluster.pid_of(1) == pid
     alone.produce(1)
     alone.assert_all_there()
@@ -272,10 +272,10 @@ def test_data_folder_of_another_cluster(cluster: LocalCluster, alone: AckedRecor
         for name, value in settings.items():
             text = re.sub(rf"(?m)^{re.escape(name)}=.*$", f"{name}={value}", text)
         path.write_text(text)
-        complaint = _complaint(_run(path), code=2)
-    assert f"{_data(cluster)} has data of another cluster" in complaint
-    assert "log.dirs" in complaint
-    assert "controller.quorum.bootstrap.servers" in complaint
+        message = _error_message(_run(path), code=2)
+    assert f"{_data(cluster)} has data of another cluster" in message
+    assert "log.dirs" in message
+    assert "controller.quorum.bootstrap.servers" in message
     _goes_on(cluster, alone)
 
 
@@ -283,15 +283,15 @@ def test_a_port_in_use(cluster: LocalCluster, tmp_path: Path) -> None:
     address = cluster.layout.node(2).address
     config = _config(cluster, tmp_path / "config", node_id="9", log_dirs=str(tmp_path / "data"))
     config.write_text(re.sub(r"(?m)^listeners=.*$", f"listeners=GRPC://{address}", config.read_text()))
-    complaint = _complaint(_run(config))
-    assert address in complaint
-    assert "port is in use" in complaint
+    message = _error_message(_run(config))
+    assert address in message
+    assert "port is in use" in message
     assert cluster.is_running(2)
 
 
 def test_a_data_folder_that_cannot_be(cluster: LocalCluster, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    complaint = _complaint(
+    message = _error_message(
         _run(_config(cluster, tmp_path / "config", node_id="9", log_dirs=str(tmp_path / "file" / "x")))
     )
-    assert str(tmp_path / "file") in complaint
+    assert str(tmp_path / "file") in message

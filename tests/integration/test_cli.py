@@ -132,9 +132,9 @@ def test_a_port_in_use_is_named_with_its_process(shell: Shell) -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", shell.broker_port + 1))
         other.listen()
-        complaint = shell.up(*small, code=1)
-    assert f"port {shell.broker_port + 1}" in complaint
-    assert f"pid {os.getpid()}" in complaint
+        refusal = shell.up(*small, code=1)
+    assert f"port {shell.broker_port + 1}" in refusal
+    assert f"pid {os.getpid()}" in refusal
     shell.up(*small)
 
 

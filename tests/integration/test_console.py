@@ -271,7 +271,7 @@ def test_a_search_or_an_export_that_leaves_records_out_says_so(
     visit(cluster, test)
 
 
-def test_mistakes_in_the_address_of_a_stream_are_told(cluster: LocalCluster) -> None:
+def test_mistakes_in_the_address_of_a_stream_are_reported(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for stream in (".csv", ".json", "/live"):
             for query, words in (("start=time&at=x", "time"), ("partition=9", "has no partition 9")):

@@ -206,12 +206,12 @@ def test_rule_11_an_unregistered_broker_registers_anew_and_its_old_epoch_is_refu
 
 def test_a_broker_of_another_cluster_is_refused(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
-        stranger = PartitionlessBroker(1, quorum.addresses, cluster_id="x" * 22)
+        foreign_broker = PartitionlessBroker(1, quorum.addresses, cluster_id="x" * 22)
         with pytest.raises(InconsistentClusterIdError):
-            await stranger.start()
-        await until(lambda: stranger.fatal)
-        assert isinstance(stranger.fatal[0], InconsistentClusterIdError)
-        await stranger.stop()
+            await foreign_broker.start()
+        await until(lambda: foreign_broker.fatal)
+        assert isinstance(foreign_broker.fatal[0], InconsistentClusterIdError)
+        await foreign_broker.stop()
 
     with ControllerProcesses(tmp_path, 1) as quorum:
         asyncio.run(main(quorum))
@@ -338,13 +338,13 @@ def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "complaint"),
+    ("change", "message"),
     [
         ("broker.session.timout.ms=1\n", "did you mean 'broker.session.timeout.ms'?"),
         ("num.partitions=none\n", "num.partitions=none: must be a whole number"),
     ],
 )
-def test_a_bad_configuration_ends_with_one_line_and_code_2(tmp_path: Path, change: str, complaint: str) -> None:
+def test_a_bad_configuration_ends_with_one_line_and_code_2(tmp_path: Path, change: str, message: str) -> None:
     quorum = ControllerProcesses(tmp_path, 1)
     quorum.release_ports()
     path = quorum.nodes[0].config_path
@@ -353,7 +353,7 @@ def test_a_bad_configuration_ends_with_one_line_and_code_2(tmp_path: Path, chang
         [sys.executable, "-m", "klamm.controller", "--config", str(path)], capture_output=True, text=True, timeout=30
     )
     assert done.returncode == 2
-    assert complaint in done.stderr
+    assert message in done.stderr
     assert len(done.stderr.splitlines()) == 1
 
 

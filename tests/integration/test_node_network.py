@@ -22,7 +22,7 @@ def cluster() -> Iterator[LocalCluster]:
         yield started
 
 
-def test_a_stranger_at_the_port_for_clients_cannot_follow_a_leader_or_end_transactions(cluster: LocalCluster) -> None:
+def test_an_outsider_at_the_port_for_clients_cannot_follow_a_leader_or_end_transactions(cluster: LocalCluster) -> None:
     with grpc.insecure_channel(cluster.layout.node(1).address) as channel:
         follower = ReplicationStub(channel).Replicate(iter([ReplicaFetchRequest(broker_id=2, broker_epoch=2**40)]))
         with pytest.raises(grpc.RpcError) as refused:
@@ -33,7 +33,7 @@ def test_a_stranger_at_the_port_for_clients_cannot_follow_a_leader_or_end_transa
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_a_stranger_reaches_no_controller(cluster: LocalCluster) -> None:
+def test_an_outsider_reaches_no_controller(cluster: LocalCluster) -> None:
     spec = cluster.layout.node("controller-1")
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((spec.host, spec.port)).close()

@@ -60,17 +60,17 @@ def test_a_stalled_broker_is_fenced_only_after_its_grace(tmp_path: Path) -> None
             await until(lambda: all(server.not_ready() is None for server in servers))
             before = len(controller.log())
 
-            def has_told(event: str) -> bool:
+            def has_logged(event: str) -> bool:
                 return event in controller.log()[before:]
 
-            wait_for(lambda: has_told(f"ProposeFence(broker_id={SHORT_GRACE},"))  # blocks the loop
-            assert has_told(f"ProposeFence(broker_id={WITHOUT_GRACE},")
-            assert not has_told(f"ProposeFence(broker_id={LONG_GRACE},")
-            stalled = [broker_id for broker_id in GRACES_MS if has_told(f"broker_stalled broker={broker_id} ")]
+            wait_for(lambda: has_logged(f"ProposeFence(broker_id={SHORT_GRACE},"))  # blocks the loop
+            assert has_logged(f"ProposeFence(broker_id={WITHOUT_GRACE},")
+            assert not has_logged(f"ProposeFence(broker_id={LONG_GRACE},")
+            stalled = [broker_id for broker_id in GRACES_MS if has_logged(f"broker_stalled broker={broker_id} ")]
             assert stalled == [SHORT_GRACE, LONG_GRACE]
-            assert not has_told("ProposeUnfence")
+            assert not has_logged("ProposeUnfence")
             for broker_id in (WITHOUT_GRACE, SHORT_GRACE):
-                await until(lambda back=f"ProposeUnfence(broker_id={broker_id},": has_told(back))  # type: ignore[misc]
+                await until(lambda back=f"ProposeUnfence(broker_id={broker_id},": has_logged(back))  # type: ignore[misc]
 
     with ControllerProcesses(tmp_path, 1, **certificates(tmp_path, authority, "controller", 0)) as quorum:
         asyncio.run(main(quorum))

@@ -80,7 +80,7 @@ def test_a_record_leads_from_its_sender_to_whoever_processes_it(
     assert len(named(spans, "commit")) == 1
 
 
-def test_failures_are_told(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
+def test_failures_are_recorded(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
     with (
         Producer(bootstrap_servers=cluster.bootstrap_servers, max_request_size=100) as producer,
         pytest.raises(KafkaError),

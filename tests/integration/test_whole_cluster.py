@@ -160,15 +160,15 @@ def test_rule_15_a_topic_made_again_is_another_one(cluster: LocalCluster, admin:
     records.assert_all_there()
 
 
-def test_settings_are_altered_and_told(cluster: LocalCluster, admin: Admin) -> None:
+def test_settings_are_altered_and_described(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "tuned", 1, 2, 3)
     resource = ConfigResource(ConfigResourceType.TOPIC, "tuned", {"retention.ms": "60000", "max.message.bytes": "2000"})
     admin.alter_configs([resource])
     wait_until_known_everywhere(cluster)  # the leader of the partition, too
     ((_, entries),) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, "tuned")]).items()
-    told = {entry.name: (entry.value, entry.source) for entry in entries}
-    assert told["retention.ms"] == ("60000", "TOPIC")
-    assert told["segment.bytes"] == (str(1 << 30), "DEFAULT")
+    described = {entry.name: (entry.value, entry.source) for entry in entries}
+    assert described["retention.ms"] == ("60000", "TOPIC")
+    assert described["segment.bytes"] == (str(1 << 30), "DEFAULT")
     with (
         Producer(bootstrap_servers=cluster.bootstrap_servers) as producer,
         pytest.raises(KafkaError, match=r"max\.message\.bytes"),
@@ -183,8 +183,8 @@ def test_settings_are_altered_and_told(cluster: LocalCluster, admin: Admin) -> N
 def test_each_broker_tells_its_own_settings(admin: Admin) -> None:
     """Other brokers do not know them, so the client must ask the right one."""
     brokers = [ConfigResource(ConfigResourceType.BROKER, str(number)) for number in (1, 2, 3)]
-    told = admin.describe_configs([*brokers, ConfigResource(ConfigResourceType.BROKER, "")])
-    ids = [next(entry.value for entry in told[broker] if entry.name == "node.id") for broker in brokers]
+    described = admin.describe_configs([*brokers, ConfigResource(ConfigResourceType.BROKER, "")])
+    ids = [next(entry.value for entry in described[broker] if entry.name == "node.id") for broker in brokers]
     assert ids == ["1", "2", "3"]
 
 

@@ -25,7 +25,7 @@ BEHIND_S_MAX: Final = 1.0
 """A stall is made up for by no more than this: the load is to stay steady."""
 TO_ONE_PARTITION: Final = 20
 NUMBER_BYTES: Final = 8
-COMPLAINTS_MAX: Final = 20
+ERRORS_MAX: Final = 20
 COMMIT_MS: Final = 1000
 FETCH_BYTES: Final = 8 * 1024 * 1024
 """What a reader that is behind holds: little enough to be reached in the warm-up."""
@@ -56,14 +56,14 @@ class Counts:
 
     def __init__(self) -> None:
         self.done = 0  # records acked, or read
-        self.complaints: list[str] = []
+        self.errors: list[str] = []
         self.extra: dict[str, Any] = {}
         self._due = time.monotonic()
         self._libc = ctypes.CDLL(None)
 
-    def complain(self, text: str) -> None:
-        if len(self.complaints) < COMPLAINTS_MAX:
-            self.complaints.append(text)
+    def add_error(self, text: str) -> None:
+        if len(self.errors) < ERRORS_MAX:
+            self.errors.append(text)
 
     def tell(self, *, final: bool = False) -> None:
         """If it is time to. Tasks are looked for among all objects: the SDK's loop is its own affair."""
@@ -73,7 +73,7 @@ class Counts:
         self._due = now + TELL_S
         self._give_free_memory_back()
         tasks = sum(1 for each in gc.get_objects() if isinstance(each, asyncio.Task) and not each.done())
-        words = {"done": self.done, "tasks": tasks, "blocks": sys.getallocatedblocks(), "complaints": self.complaints}
+        words = {"done": self.done, "tasks": tasks, "blocks": sys.getallocatedblocks(), "errors": self.errors}
         print(json.dumps(words | self.extra | {"final": final}), flush=True)
 
     def _give_free_memory_back(self) -> None:
@@ -134,7 +134,7 @@ class SdkSender:
         while self._sent and self._sent[0][1].is_done:
             partition, future = self._sent.popleft()
             if future.exception is not None:
-                self._counts.complain(f"partition {partition}: {future.exception}")
+                self._counts.add_error(f"partition {partition}: {future.exception}")
             else:
                 self._next_acked[partition] += 1
                 self._counts.done += 1
@@ -169,7 +169,7 @@ class ConfluentSender:
 
     def _delivered(self, error: Any, message: Any) -> None:
         if error is not None:
-            self._counts.complain(f"partition {message.partition()}: {error}")
+            self._counts.add_error(f"partition {message.partition()}: {error}")
         else:
             self._next_acked[message.partition()] += 1
             self._counts.done += 1
@@ -180,7 +180,7 @@ class ConfluentSender:
     def close(self) -> None:
         left = self._producer.flush(120)
         if left:
-            self._counts.complain(f"{left} records were neither acked nor refused")
+            self._counts.add_error(f"{left} records were neither acked nor refused")
 
 
 def produce(make: Any, options: dict[str, Any]) -> None:
@@ -224,7 +224,7 @@ class Reading:
             runs.append([number, number + 1])
         self._counts.done += 1
 
-    def told(self) -> dict[str, Any]:
+    def summary(self) -> dict[str, Any]:
         return {"runs": [[topic, partition, runs] for (topic, partition), runs in sorted(self.runs.items())]}
 
 
@@ -263,9 +263,9 @@ def consume_sdk(options: dict[str, Any]) -> None:
                 consumer.beginning_offsets(consumer.assignment()),
                 consumer.end_offsets(consumer.assignment()),
             )
-            counts.complain(f"{error}; the logs begin at {began} and end at {ended}")
+            counts.add_error(f"{error}; the logs begin at {began} and end at {ended}")
             orders.end.wait()
-    counts.extra = reading.told()
+    counts.extra = reading.summary()
     counts.tell(final=True)
 
 
@@ -297,14 +297,14 @@ def consume_confluent(options: dict[str, Any]) -> None:
         for message in consumer.consume(2000, timeout=0.2):
             error = message.error()
             if error is not None:
-                counts.complain(str(error))
+                counts.add_error(str(error))
             else:
                 topic, number, value = message.topic(), message.partition(), message.value()
                 assert topic is not None and number is not None and value is not None  # None belongs to errors
                 reading.take(topic, number, value)
         counts.tell()
     consumer.close()
-    counts.extra = reading.told()
+    counts.extra = reading.summary()
     counts.tell(final=True)
 
 

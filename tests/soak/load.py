@@ -132,35 +132,35 @@ class Load:
 
         :raises ClientError: a client failed or could not finish.
         """
-        complaints, acked, waits_s = self._end_producers()
+        errors, acked, waits_s = self._end_producers()
         total = sum(acked.values())
-        complaints += self._await_readers(total)
+        errors += self._await_readers(total)
         runs: dict[str, dict[Partition, list[list[int]]]] = {}
         for name in ("read-sdk", "read-confluent", "group-sdk", "group-confluent"):
             line = self.clients[name].end()
-            complaints += [f"{name}: {text}" for text in line["complaints"]]
+            errors += [f"{name}: {text}" for text in line["errors"]]
             runs[name] = _runs(line)
         for name in ("read-sdk", "read-confluent"):
-            complaints += [f"{name}: {text}" for text in check_reader(acked, runs[name])]
+            errors += [f"{name}: {text}" for text in check_reader(acked, runs[name])]
         members = [runs["group-sdk"], runs["group-confluent"]]
-        complaints += check_group(acked, members) + self._check_offsets(acked)
+        errors += check_group(acked, members) + self._check_offsets(acked)
         waits = ", ".join(f"{name} {wait_s:.1f} s" for name, wait_s in waits_s.items())
-        return complaints, [
+        return errors, [
             f"{total:,} records acked; {given_again(members, acked):,} given to the group again after a rebalance",
             f"longest time without an ack: {waits}",
         ]
 
     def _end_producers(self) -> tuple[list[str], dict[Partition, int], dict[str, float]]:
-        complaints: list[str] = []
+        errors: list[str] = []
         acked: dict[Partition, int] = {}
         waits_s: dict[str, float] = {}
         for kind, topic in self._topics.items():
             line = self.clients[f"produce-{kind}"].end()
-            complaints += [f"produce-{kind}: {text}" for text in line["complaints"]]
-            complaints += check_producer(topic, line["sent"], line["acked"])
+            errors += [f"produce-{kind}: {text}" for text in line["errors"]]
+            errors += check_producer(topic, line["sent"], line["acked"])
             acked |= {(topic, number): count for number, count in enumerate(line["acked"])}
             waits_s[f"produce-{kind}"] = line["longest_wait_s"]
-        return complaints, acked, waits_s
+        return errors, acked, waits_s
 
     def _await_readers(self, total: int) -> list[str]:
         """Until both have read as many as were acked, and the group has had time to commit."""
@@ -188,12 +188,12 @@ class Load:
     def _check_offsets(self, acked: Mapping[Partition, int]) -> list[str]:
         """Every partition's log ends where its acked records do, and so does what the group has committed."""
         ends = self._ends()
-        complaints = [
+        errors = [
             f"{topic}-{number}: the log ends at {ends[topic, number]}, {count} records were acked"
             for (topic, number), count in acked.items()
             if ends[topic, number] != count
         ]
-        return complaints + check_committed(ends, self._committed())
+        return errors + check_committed(ends, self._committed())
 
 
 def _topic_config(rate: float) -> dict[str, str]:
@@ -223,9 +223,9 @@ def measure_capacity(cluster: LocalCluster, folder: Path, warm_up_s: float, seco
         before, began = load.done(), time.monotonic()
         time.sleep(seconds)
         after, took = load.done(), time.monotonic() - began
-        complaints, _ = load.finish()
-    if complaints:
-        raise RuntimeError(f"while the capacity was measured: {complaints}")
+        errors, _ = load.finish()
+    if errors:
+        raise RuntimeError(f"while the capacity was measured: {errors}")
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.delete_topics(load.topics)
     done = {name: (after[name] - before[name]) / took for name in after}

@@ -120,7 +120,7 @@ def soak(
             acked[name] = line["done"]
         elif name.startswith("read"):
             values[BEHIND] = sum(acked.values()) - line["done"]
-        sampler.watched[name].told(sampler.now_s(), pid, values)
+        sampler.watched[name].add_report(sampler.now_s(), pid, values)
 
     with Load(cluster, "soak", rates, folder, on_line) as load:
         for name, client in load.clients.items():
@@ -131,7 +131,7 @@ def soak(
             brokers.run(60 * minutes)
         finally:
             sampler.stop()
-        complaints, done = load.finish()
+        errors, done = load.finish()
     facts = [
         f"load {_rates(rates)} of {RECORD_BYTES} bytes, RF 3, acks=all: {why}",
         *done,
@@ -139,7 +139,7 @@ def soak(
         f"readers were {brokers.most_behind / sum(rates.values()):.1f} s behind at most; "
         f"the load was held back for {load.held_back_s:.0f} s because of that",
     ]
-    return sampler, complaints, brokers.done, facts
+    return sampler, errors, brokers.done, facts
 
 
 def _rates(rates: Mapping[str, float]) -> str:
@@ -199,7 +199,7 @@ def main() -> int:
         tempfile.TemporaryDirectory(prefix="klamm-soak-") as folder,
         LocalCluster(broker_config=BROKER_CONFIG, controller_config=CONTROLLER_CONFIG) as cluster,
     ):
-        sampler, complaints, marks, facts = soak(cluster, minutes, restarts, Path(folder), arguments.rate)
+        sampler, errors, marks, facts = soak(cluster, minutes, restarts, Path(folder), arguments.rate)
     duration_s = 60 * minutes
     verdicts = judge(_lives(sampler), duration_s)
     title = f"soak: {minutes:g} minutes, {restarts} brokers restarted each minute, {os.cpu_count()} cores"
@@ -211,11 +211,11 @@ def main() -> int:
     rising = [each for each in verdicts if each.rises]
     for each in rising:
         print("RISES: " + ", ".join(row(each, METRICS[each.metric])[:-1]))
-    for complaint in complaints:
-        print(f"WRONG: {complaint}")
-    if not complaints:
+    for error in errors:
+        print(f"WRONG: {error}")
+    if not errors:
         print("every acked record was read once, in order, by each reader, and by the group; all offsets are committed")
-    return 1 if rising or complaints else 0
+    return 1 if rising or errors else 0
 
 
 if __name__ == "__main__":

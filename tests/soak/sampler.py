@@ -88,7 +88,7 @@ class Watched:
         for metric, value in found.items():
             life.series[metric].append((now_s, value))
 
-    def told(self, now_s: float, pid: int, values: Mapping[str, float]) -> None:
+    def add_report(self, now_s: float, pid: int, values: Mapping[str, float]) -> None:
         """What the process says of itself."""
         life = self._life(pid)
         for metric, value in values.items():
@@ -110,7 +110,7 @@ class Watched:
         for tasks, blocks, kinds in _CENSUS.findall(text[:whole])[-1:]:
             self.kinds = kinds.decode()
             if self.lives:
-                self.told(now_s, self.lives[-1].pid, {TASKS: int(tasks), BLOCKS: int(blocks)})
+                self.add_report(now_s, self.lives[-1].pid, {TASKS: int(tasks), BLOCKS: int(blocks)})
 
 
 def _listens(pid: int) -> bool:

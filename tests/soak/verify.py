@@ -14,20 +14,20 @@ def check_reader(acked: Mapping[Partition, int], runs: Mapping[Partition, Sequen
 
     More than was acked may be there where the last records' outcome was never told; here it always is.
     """
-    complaints = []
+    errors = []
     for partition, count in sorted(acked.items()):
         expected = 0
         for first, end in runs.get(partition, ()):
             if first > expected:
-                complaints.append(f"{_name(partition)}: lost {first - expected} records from number {expected}")
+                errors.append(f"{_name(partition)}: lost {first - expected} records from number {expected}")
             elif first < expected:
-                complaints.append(f"{_name(partition)}: {expected - first} records came again from number {first}")
+                errors.append(f"{_name(partition)}: {expected - first} records came again from number {first}")
             expected = max(expected, end)
         if expected < count:
-            complaints.append(f"{_name(partition)}: lost the last {count - expected} of {count} records")
+            errors.append(f"{_name(partition)}: lost the last {count - expected} of {count} records")
         elif expected > count:
-            complaints.append(f"{_name(partition)}: {expected - count} records more than the {count} that were acked")
-    return complaints
+            errors.append(f"{_name(partition)}: {expected - count} records more than the {count} that were acked")
+    return errors
 
 
 def check_group(acked: Mapping[Partition, int], members: Iterable[Mapping[Partition, Sequence[Run]]]) -> list[str]:
@@ -36,16 +36,16 @@ def check_group(acked: Mapping[Partition, int], members: Iterable[Mapping[Partit
     for member in members:
         for partition, runs in member.items():
             by_partition.setdefault(partition, []).extend(runs)
-    complaints = []
+    errors = []
     for partition, count in sorted(acked.items()):
         expected = 0
         for first, end in sorted((run[0], run[1]) for run in by_partition.get(partition, ())):
             if first > expected:
-                complaints.append(f"{_name(partition)}: the group missed {first - expected} from number {expected}")
+                errors.append(f"{_name(partition)}: the group missed {first - expected} from number {expected}")
             expected = max(expected, end)
         if expected != count:
-            complaints.append(f"{_name(partition)}: the group saw {expected} records, {count} were acked")
-    return complaints
+            errors.append(f"{_name(partition)}: the group saw {expected} records, {count} were acked")
+    return errors
 
 
 def given_again(members: Iterable[Mapping[Partition, Sequence[Run]]], acked: Mapping[Partition, int]) -> int:
@@ -57,9 +57,9 @@ def given_again(members: Iterable[Mapping[Partition, Sequence[Run]]], acked: Map
 def check_producer(topic: str, sent: Sequence[int], acked: Sequence[int]) -> list[str]:
     """All that was sent was acked."""
     return [
-        f"{topic}-{number}: {told - done} of {told} records were not acked"
-        for number, (told, done) in enumerate(zip(sent, acked, strict=True))
-        if told != done
+        f"{topic}-{number}: {expected - done} of {expected} records were not acked"
+        for number, (expected, done) in enumerate(zip(sent, acked, strict=True))
+        if expected != done
     ]
 
 

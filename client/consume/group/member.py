@@ -172,7 +172,7 @@ class GroupMember:
         """True if the consumer has subscribed to the topic."""
         return self._topics.fits(topic)
 
-    def tell_assignor(self, partitions: list[TopicPartition]) -> None:
+    def notify_assignor(self, partitions: list[TopicPartition]) -> None:
         """Passes the new assignment to the assignor that the group uses."""
         generation_id = self._machine.generation_id
         if generation_id is not None:

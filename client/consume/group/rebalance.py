@@ -76,7 +76,7 @@ class Rebalance:
         self._failure: BaseException | None = None  # an exception from the user's listener
         # Assigned partitions that the listener has not been told about completely, as the poll of an AsyncConsumer can
         # be cancelled.
-        self._untold: set[TopicPartition] = set()
+        self._unannounced: set[TopicPartition] = set()
 
     def poll(self) -> Steps:
         """Does what the group currently needs. :raises KafkaError: the membership has ended, or a listener failed
@@ -107,7 +107,7 @@ class Rebalance:
         if autocommit and not lost:
             yield from self._commit(owned, timeout_ms)
         if owned and self._member.topics is not None:
-            yield from self._tell("on_partitions_lost" if lost else "on_partitions_revoked", owned)
+            yield from self._call_listener("on_partitions_lost" if lost else "on_partitions_revoked", owned)
         self._assignment.drop(owned)
         # This includes commits that nobody awaits. After leaving the group, no earlier generation may commit.
         yield OnLoop(lambda: self._offsets.settle(self._limit_ms(remaining_ms())))
@@ -126,14 +126,14 @@ class Rebalance:
         owned = set(self._assignment.positions)
         if lost:
             if owned:
-                yield from self._tell("on_partitions_lost", owned)
+                yield from self._call_listener("on_partitions_lost", owned)
             self._assignment.drop(owned)
         else:
             cooperative = member.is_cooperative
             revoked = {partition for partition in owned if not cooperative or not member.fits(partition.topic)}
             yield from self._commit(owned)
             if revoked or not cooperative:
-                yield from self._tell("on_partitions_revoked", revoked)
+                yield from self._call_listener("on_partitions_revoked", revoked)
             self._assignment.drop(revoked)
         yield OnLoop(lambda: member.prepared(lost=lost))
 
@@ -147,21 +147,21 @@ class Rebalance:
             return
         owned = set(self._assignment.positions)
         revoked = owned - assigned
-        added = (assigned - owned) | (self._untold & assigned)
+        added = (assigned - owned) | (self._unannounced & assigned)
         if revoked:
             yield from self._commit(revoked)
-            yield from self._tell("on_partitions_revoked", revoked)
+            yield from self._call_listener("on_partitions_revoked", revoked)
             # Partitions that were given up need another rebalance to get to their new owner (KIP-429). This must be
             # requested here: if the step is interrupted, the next poll would not know about it.
             yield OnLoop(lambda: member.rejoin("partitions were given up"))
             self._assignment.drop(revoked)
-        self._untold = added
+        self._unannounced = added
         self._assignment.add(sorted(added), reset=None, awaits_committed=True)
-        member.tell_assignor(sorted(assigned))
+        member.notify_assignor(sorted(assigned))
         logger.info("group_assigned group=%s added=%s revoked=%s", member.group_id, sorted(added), sorted(revoked))
         self._on_assigned()  # before the listener is called, because it may ask for positions
-        yield from self._tell("on_partitions_assigned", added)
-        self._untold = set()
+        yield from self._call_listener("on_partitions_assigned", added)
+        self._unannounced = set()
         yield OnLoop(member.completed)
 
     def _commit(self, partitions: Collection[TopicPartition], timeout_ms: float | None = None) -> Steps:
@@ -177,7 +177,7 @@ class Rebalance:
     def _limit_ms(self, timeout_ms: float | None) -> float:
         return min(_COMMIT_TIMEOUT_MS, self._config.max_poll_interval_ms / 2) if timeout_ms is None else timeout_ms
 
-    def _tell(self, method: str, partitions: set[TopicPartition]) -> Steps:
+    def _call_listener(self, method: str, partitions: set[TopicPartition]) -> Steps:
         if self.listener is None:
             return
         try:

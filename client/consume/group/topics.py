@@ -73,13 +73,13 @@ class GroupTopics:
         except KafkaError as error:
             logger.warning("metadata_refresh_failed error=%s", error)
 
-    async def share_out(self, told: Iterable[object], assignor: Assignor, *, skip: bool) -> dict[str, bytes]:
+    async def share_out(self, joined: Iterable[object], assignor: Assignor, *, skip: bool) -> dict[str, bytes]:
         """Returns the encoded assignment of each member, or nothing with `skip`, if this member only needs to know that
         it leads.
 
         :raises ConsumerProtocolError: a subscription is not readable; exceptions of the assignor are raised, too
         """
-        members = [_assignable(member) for member in told if isinstance(member, pb.JoinedMember)]
+        members = [_assignable(member) for member in joined if isinstance(member, pb.JoinedMember)]
         self._of_group = frozenset(topic for member in members for topic in member.subscription.topics)
         self._watch()
         await self.refresh()

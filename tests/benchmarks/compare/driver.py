@@ -67,11 +67,11 @@ class Driver:
                 if rounds_max > 1:
                     what = f"round {number + 1} of {rounds_max}: {what}"
                 if group[0].brokers == 1 or (self._turns > 1 and not group[0].alone):
-                    _tell(f"{what}, {' and '.join(systems)} side by side")
+                    _log(f"{what}, {' and '.join(systems)} side by side")
                     self._run_side_by_side(systems, group)
                 else:
                     for system in systems:
-                        _tell(f"{what}, {system}")
+                        _log(f"{what}, {system}")
                         self._run_group(system, group)
                 for row in group:
                     self._results[row.key].rounds += 1
@@ -130,7 +130,7 @@ class Driver:
             except NoKafkaToolsError:
                 raise
             except Exception as error:  # noqa: BLE001 - see the class
-                _tell(f"{system} did not start and is tried once more: {_told(error)}")
+                _log(f"{system} did not start and is tried once more: {_describe(error)}")
                 return self._start_once(system, rows)
         except NoKafkaToolsError as error:
             for row in rows:
@@ -147,7 +147,7 @@ class Driver:
             cluster.start()
             loads.first_record(cluster.servers, "first", len(cluster.addresses))
             work.start_seconds = time.monotonic() - began
-            _tell(f"{system} took its first record after {work.start_seconds:.2f} s")
+            _log(f"{system} took its first record after {work.start_seconds:.2f} s")
             if any(row.key == MEMORY for row in rows):
                 time.sleep(IDLE_SECONDS)
                 work.memory_at_start = resident_memory(cluster.pids())
@@ -185,9 +185,9 @@ class Driver:
                 result.add(sample.figure, sample.side or work.cluster.name, sample.value)
 
     def _fail(self, row: Row, system: str, error: Exception) -> None:
-        _tell(f"row {row.key} FAILED: {system}: {_told(error)}")
+        _log(f"row {row.key} FAILED: {system}: {_describe(error)}")
         traceback.print_exception(error)
-        self._results[row.key].errors.append(f"{system}: {_told(error)}")
+        self._results[row.key].errors.append(f"{system}: {_describe(error)}")
 
 
 def _close(cluster: Cluster) -> None:
@@ -195,7 +195,7 @@ def _close(cluster: Cluster) -> None:
     try:
         cluster.close()
     except Exception as error:  # noqa: BLE001 - see Driver
-        _tell(f"{cluster.name} was not closed in order: {_told(error)}")
+        _log(f"{cluster.name} was not closed in order: {_describe(error)}")
 
 
 def _await_quiet(clusters: Iterable[Cluster]) -> None:
@@ -211,10 +211,10 @@ def _await_quiet(clusters: Iterable[Cluster]) -> None:
         except psutil.Error:
             return  # a node has died: the next row that is run there will tell
     if pids:
-        _tell(f"the other cluster has not come to rest within {QUIET_SECONDS_MAX:g} s")
+        _log(f"the other cluster has not come to rest within {QUIET_SECONDS_MAX:g} s")
 
 
-def _told(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     return f"{type(error).__name__}: {error}"
 
 
@@ -233,5 +233,5 @@ def _allow_many_files() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def _tell(what: str) -> None:
+def _log(what: str) -> None:
     print(f"{time.strftime('%H:%M:%S')} {what}", file=sys.stderr, flush=True)

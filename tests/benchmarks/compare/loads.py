@@ -66,12 +66,12 @@ class ClientProcess:
     def numbers(self, timeout_s: float = CLIENT_SECONDS_MAX) -> list[float]:
         """The numbers in its last line. :raises ClientError: it failed or did not end in time."""
         try:
-            out, complaint = self._process.communicate(timeout=timeout_s)
+            out, stderr = self._process.communicate(timeout=timeout_s)
         except subprocess.TimeoutExpired:
             self.end()
             raise ClientError(f"a client did not end within {timeout_s:g} s") from None
         if self._process.returncode != 0:
-            raise ClientError(f"a client failed: {complaint[-1500:]}")
+            raise ClientError(f"a client failed: {stderr[-1500:]}")
         return [float(word) for word in out.splitlines()[-1].split()]
 
     def end(self) -> None:

@@ -124,16 +124,16 @@ def visible(servers: str, topic: str, partitions: int, transactions: int) -> tup
     consumer = _consumer(servers, {})
     consumer.assign([TopicPartition(topic, number, 0) for number in range(partitions)])
     arrived: dict[int, float] = {}
-    news = threading.Condition()
+    arrival = threading.Condition()
 
     def read() -> None:
         while len(arrived) < WARM_UP_TRANSACTIONS + transactions:
             message = consumer.poll(1.0)
             if message is not None:
                 assert message.error() is None, message.error()
-                with news:
+                with arrival:
                     arrived[int(message.value() or b"-1")] = time.monotonic()
-                    news.notify()
+                    arrival.notify()
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
@@ -144,8 +144,10 @@ def visible(servers: str, topic: str, partitions: int, transactions: int) -> tup
         producer.send(1, b"%d" % number)
         began = time.monotonic()
         producer.commit()
-        with news:
-            assert news.wait_for(lambda number=number: number in arrived, PATIENCE_SECONDS), f"{number} did not arrive"
+        with arrival:
+            assert arrival.wait_for(lambda number=number: number in arrived, PATIENCE_SECONDS), (
+                f"{number} did not arrive"
+            )
         took.append((arrived[number] - began) * 1000)
     reader.join()
     consumer.close()

@@ -98,27 +98,27 @@ def _copy_some(producer: Producer, consumer: Consumer, copying: Copying) -> bool
         if copying.changes_its_mind():
             journal.asks(name, sources, commits=False)
             _repeat(producer.abort_transaction)
-            journal.told(name, Ending.ABORTED)
+            journal.ended(name, Ending.ABORTED)
             return _goes_back(consumer, sources)
         ends = [TopicPartition(INPUT, partition, end) for partition, (_, end) in sources.items()]
         _repeat(producer.send_offsets_to_transaction, ends, consumer.consumer_group_metadata())
         journal.asks(name, sources, commits=True)
         _repeat(producer.commit_transaction)
-        journal.told(name, Ending.COMMITTED)
+        journal.ended(name, Ending.COMMITTED)
         return True
     except KafkaException as failure:
         if not name:
             raise
         ending = Ending.FENCED if failure.args[0].name() in _FENCED else Ending.UNKNOWN
         if not failure.args[0].txn_requires_abort():
-            journal.told(name, ending, failure)
+            journal.ended(name, ending, failure)
             raise
         try:
             _repeat(producer.abort_transaction)
         except KafkaException:
-            journal.told(name, ending, failure)
+            journal.ended(name, ending, failure)
             raise
-        journal.told(name, Ending.FAILED, failure)
+        journal.ended(name, Ending.FAILED, failure)
         return False
 
 

@@ -49,7 +49,7 @@ class CopyJournal:
         what = ",".join(f"{partition}:{begin}:{end}" for partition, (begin, end) in sorted(sources.items()))
         self._write("commit" if commits else "abort", name, what)
 
-    def told(self, name: str, ending: Ending, error: object = "") -> None:
+    def ended(self, name: str, ending: Ending, error: object = "") -> None:
         """How it has ended, as far as the copier knows."""
         self._write("ended", name, f"{ending} {' '.join(str(error).split())}")
 
@@ -99,8 +99,8 @@ _ASKED: Final[Mapping[str, tuple[Outcome, Ending]]] = {
 
 
 def _ended(asked: Transaction, time_ns: int, words: str) -> Transaction:
-    told, _, error = words.partition(" ")
-    ending = Ending(told)
+    first_word, _, error = words.partition(" ")
+    ending = Ending(first_word)
     outcome = asked.outcome  # whoever asked for no commit has committed nothing, whatever came of it
     if outcome == "unknown":
         outcome = _OUTCOMES.get(ending, "unknown")

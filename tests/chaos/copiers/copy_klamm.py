@@ -81,7 +81,7 @@ def _copy_some(producer: Producer, consumer: Consumer, copying: Copying) -> None
         ending, error = Ending.FAILED, failure
     except KafkaError as failure:
         if name is not None:
-            journal.told(name, Ending.FENCED if isinstance(failure, ProducerFencedError) else Ending.UNKNOWN, failure)
+            journal.ended(name, Ending.FENCED if isinstance(failure, ProducerFencedError) else Ending.UNKNOWN, failure)
         raise
     if name is not None:
-        journal.told(name, ending, error or "")
+        journal.ended(name, ending, error or "")

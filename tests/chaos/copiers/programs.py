@@ -27,7 +27,7 @@ from contract.kafka_tools import KafkaTools, NoKafkaToolsError, compiled
 
 JAVA: Final = "java"
 SOURCE: Final = Path(__file__).with_name("Copier.java")
-_NEWS_SECONDS_MAX: Final = 30.0
+_PROGRESS_SECONDS_MAX: Final = 30.0
 _OVERLAP_SECONDS: Final = (1.0, 5.0)
 _STOP_SECONDS_MAX: Final = 90.0
 _POLL_SECONDS: Final = 0.05
@@ -106,8 +106,8 @@ class Copiers:
             new = self._start(library, victim.transactional_id if how.inherits else None)
         if how.overlaps:
             # The old one has the time to find out that it is not alone any more.
-            _await_news(new)
-            _await_news(victim)
+            _await_progress(new)
+            _await_progress(victim)
             pause(random.uniform(*_OVERLAP_SECONDS))
             with self._lock:
                 self._kill(victim)
@@ -201,9 +201,9 @@ def group_of(library: str) -> str:
     return f"copier-{library}"
 
 
-def _await_news(program: CopierProgram) -> None:
+def _await_progress(program: CopierProgram) -> None:
     """Waits until the copier does something with a transaction, but not for long."""
-    deadline = time.monotonic() + _NEWS_SECONDS_MAX
+    deadline = time.monotonic() + _PROGRESS_SECONDS_MAX
     before = _size(program.journal)
     while _size(program.journal) == before and time.monotonic() < deadline:
         time.sleep(_POLL_SECONDS)

@@ -44,8 +44,8 @@ class Access:
         partitions = {sent.partition for sent in operation.sends}
         if operation.error == REFUSED:
             self.refused += sum(sent.outcome != "ok" for sent in operation.sends)
-        is_told = operation.error == REFUSED and operation.client not in _SAY_IT_AGAIN
-        if is_told and not any(
+        is_refused = operation.error == REFUSED and operation.client not in _SAY_IT_AGAIN
+        if is_refused and not any(
             partitions & {*revocation.partitions} and _may_refuse(revocation, operation) for revocation in revocations
         ):
             self._findings.add(

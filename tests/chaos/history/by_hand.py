@@ -107,8 +107,8 @@ class HandMade:
         """A replica of __consumer_offsets. `records`: offset, key, value; `committed` by group g: partition, offset."""
         kept = tuple(KeyedRecord(o, k.encode().hex(), None if v is None else v.encode().hex()) for o, k, v in records)
         end = max((offset + 1 for offset, _, _ in records), default=0) if end is None else end
-        told = tuple(CommittedOffset("g", *pair) for pair in committed)
-        self.entries.append(CompactedLog(broker, "__consumer_offsets", 3, high_watermark, end, kept, told))
+        offsets = tuple(CommittedOffset("g", *pair) for pair in committed)
+        self.entries.append(CompactedLog(broker, "__consumer_offsets", 3, high_watermark, end, kept, offsets))
         return len(self.entries) - 1
 
     def fault(self, kind: str, target: str, began_s: int, ended_s: int | None = None) -> int:

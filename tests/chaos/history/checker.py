@@ -93,7 +93,7 @@ class _Check:
             case "commit" | "committed" | "final-committed":
                 self._commits.see(number, operation)
                 if operation.kind == "final-committed":
-                    self._compacted.see_told(number, operation)
+                    self._compacted.see_reported(number, operation)
                     self._transactions.see_committed(number, operation)
         self._consumers.see(number, operation)
 

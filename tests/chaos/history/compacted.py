@@ -138,17 +138,17 @@ class CompactedLogs:
     def __init__(self, findings: Findings) -> None:
         self._findings = findings
         self._logs: dict[tuple[str, int], list[tuple[int, CompactedLog]]] = {}
-        self._told: dict[tuple[str, int], tuple[int, int | None]] = {}  # by group and partition: entry and offset
+        self._reported: dict[tuple[str, int], tuple[int, int | None]] = {}  # by group and partition: entry and offset
 
     def see(self, number: int, log: CompactedLog) -> None:
         """A replica."""
         self._logs.setdefault((log.topic, log.partition), []).append((number, log))
 
-    def see_told(self, number: int, operation: Operation) -> None:
+    def see_reported(self, number: int, operation: Operation) -> None:
         """A `final-committed`: what a coordinator told when no client was at work any more."""
         if operation.outcome == "ok" and operation.group is not None:
             for partition, offset in operation.positions:
-                self._told[operation.group, partition] = (number, offset)
+                self._reported[operation.group, partition] = (number, offset)
 
     @property
     def unchecked(self) -> tuple[str, ...]:
@@ -161,10 +161,10 @@ class CompactedLogs:
         committed = {
             (one.group, one.partition) for logs in self._logs.values() for _, log in logs for one in log.committed
         }
-        strangers = sorted({group for group, _ in committed - set(self._told)})
-        if strangers:
-            words.append(f"the offsets of groups {', '.join(strangers)} were not asked for at the end")
-        if self._told and not self._logs:
+        unknown_groups = sorted({group for group, _ in committed - set(self._reported)})
+        if unknown_groups:
+            words.append(f"the offsets of groups {', '.join(unknown_groups)} were not asked for at the end")
+        if self._reported and not self._logs:
             words.append("no replica tells what groups had committed at the end")
         return tuple(words)
 
@@ -181,7 +181,7 @@ class CompactedLogs:
                 if log is not first[1]:
                     self._compare(first, (number, log))
         if self._logs:
-            self._compare_with_told()
+            self._compare_with_reported()
 
     def _compare(self, first: tuple[int, CompactedLog], second: tuple[int, CompactedLog]) -> None:
         one, other = first[1], second[1]
@@ -197,16 +197,16 @@ class CompactedLogs:
                     f"key {_shown(key)}: {_name(one)} {_said(here)}, {_name(other)} {_said(there)}",
                 )
 
-    def _compare_with_told(self) -> None:
+    def _compare_with_reported(self) -> None:
         """The partition that holds a group is the one whose log tells of it: one that no log tells of has nothing."""
         for number, log in (pair for logs in self._logs.values() for pair in logs):
             for one in log.committed:
-                told = self._told.get((one.group, one.partition))
-                if told is not None and told[1] != one.offset:
+                reported = self._reported.get((one.group, one.partition))
+                if reported is not None and reported[1] != one.offset:
                     self._differs(
-                        (told[0], number), one.group, one.partition, told[1], f"{_name(log)} says {one.offset}"
+                        (reported[0], number), one.group, one.partition, reported[1], f"{_name(log)} says {one.offset}"
                     )
-        for (group, partition), (number, offset) in self._told.items():
+        for (group, partition), (number, offset) in self._reported.items():
             if offset is None:
                 continue
             for logs in self._logs.values():
@@ -218,8 +218,8 @@ class CompactedLogs:
                 self._differs((number,), group, partition, offset, "no replica says anything")
 
     def _differs(self, entries: tuple[int, ...], group: str, partition: int, offset: int | None, what: str) -> None:
-        told = "nothing" if offset is None else str(offset)
-        description = f"group {group} had committed {told}, its coordinator told at the end; {what}"
+        reported = "nothing" if offset is None else str(offset)
+        description = f"group {group} had committed {reported}, its coordinator told at the end; {what}"
         self._findings.add(AnomalyName.COMMITTED_DIFFERS, partition, entries, description)
 
     def _add(self, entries: tuple[int, ...], description: str) -> None:

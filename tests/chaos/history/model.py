@@ -110,8 +110,8 @@ class ModelCampaign:
                 offset = self._append(process, partition, self._value)
             elif outcome == "unknown":
                 process.late.append((partition, self._value))
-            told = outcome == "ok" and self._random.random() < 0.9
-            sends.append(Sent(partition, self._value, outcome, offset if told else None))
+            has_offset = outcome == "ok" and self._random.random() < 0.9
+            sends.append(Sent(partition, self._value, outcome, offset if has_offset else None))
         outcomes = {sent.outcome for sent in sends}
         self._end(process, "send", outcome=outcomes.pop() if len(outcomes) == 1 else "unknown", sends=tuple(sends))
 
@@ -144,7 +144,7 @@ class ModelCampaign:
                 self._committed[late[1]] = late[2]
 
     def _poll(self, process: _Process) -> None:
-        rebalances = self._told(process) if process.mode == "member" else ()
+        rebalances = self._rebalances_of(process) if process.mode == "member" else ()
         outcome: Outcome = self._random.choices(("ok", "failed", "unknown"), (20, 1, 1))[0]
         polls: list[Polled] = []
         for partition in process.positions:
@@ -178,7 +178,7 @@ class ModelCampaign:
         if members:
             self._wanted = [self._random.choice(members) for _ in self._logs]
 
-    def _told(self, process: _Process) -> tuple[Rebalance, ...]:
+    def _rebalances_of(self, process: _Process) -> tuple[Rebalance, ...]:
         kept = [p for p in self._partitions() if self._owners[p] is process and self._wanted[p] is process]
         revoked = tuple(p for p in self._partitions() if self._owners[p] is process and p not in kept)
         if kept and self._random.random() < 0.2:

@@ -86,8 +86,10 @@ class Transactions:
                 self._compare(reader, done[-1])
         self._judge_output(done[-1])
         groups = {transaction.group for _, transaction in self._asked.values()}
-        if strangers := sorted(groups - self._committed.keys()):
-            unchecked.append(f"the offsets in transactions of {', '.join(strangers)} were not asked for at the end")
+        if unknown_groups := sorted(groups - self._committed.keys()):
+            unchecked.append(
+                f"the offsets in transactions of {', '.join(unknown_groups)} were not asked for at the end"
+            )
         return tuple(unchecked)
 
     # --- at the end ----------------------------------------------------------------------------------------------
@@ -254,8 +256,8 @@ def _sources(transaction: Transaction) -> Iterator[tuple[int, int]]:
 
 
 def _outcome(transaction: Transaction) -> str:
-    told = {"ok": "the copier was told that it is committed", "unknown": "the copier was not told how it ended"}
-    return told[transaction.outcome]
+    descriptions = {"ok": "the copier was told that it is committed", "unknown": "the copier was not told how it ended"}
+    return descriptions[transaction.outcome]
 
 
 def _said(copy: Copy | None) -> str:

@@ -247,7 +247,7 @@ def test_rows_that_load_a_cluster_measure_its_processor_time(monkeypatch: pytest
     assert list(sdk.run(work)) == [Sample("produce", 1.0), Sample(PROCESSOR_TIME, 2.5)]
 
 
-def test_a_failed_row_and_an_unknown_one_are_told(
+def test_a_failed_row_and_an_unknown_one_are_reported(
     run: Callable[[str], int], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run("73d7f18 --rows klamm") == 2

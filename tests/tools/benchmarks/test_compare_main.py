@@ -81,7 +81,7 @@ def test_a_quick_look_touches_no_good_result(run: Run, tmp_path: Path, how: str)
     assert (kept.is_whole, quick.is_whole) == (True, False)
 
 
-def test_what_there_is_not_is_told(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_row_or_system_is_refused(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert run("--rows klamm") == 2
     assert run("--systems 1") == 2
     assert "no such row or system: klamm;" in capsys.readouterr().err

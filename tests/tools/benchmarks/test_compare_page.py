@@ -81,10 +81,10 @@ def test_a_page_that_would_lack_rows_is_refused(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_failures_and_the_machine_are_told() -> None:
-    told = page.generated({"1": row({}, errors=["kafka: it failed"]), "2": row({"1 KB": ([1.0], [1.0])})}, {})
-    assert "* row 1: kafka: it failed" in told
-    assert "Rows 1, 2, 2026-01-01: processor one & only." in told
+def test_the_page_names_failures_and_the_machine() -> None:
+    text = page.generated({"1": row({}, errors=["kafka: it failed"]), "2": row({"1 KB": ([1.0], [1.0])})}, {})
+    assert "* row 1: kafka: it failed" in text
+    assert "Rows 1, 2, 2026-01-01: processor one & only." in text
 
 
 def test_charts_are_drawn_of_what_there_is(tmp_path: Path) -> None:

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from chaos.aftermath import (
     DamagedReplicaError,
-    complaints_in_logs,
     read_compacted,
     read_compacted_logs,
     read_replica,
     read_replicas,
+    unexpected_errors_in_logs,
 )
 from harness.keyed_logs import keyed_batch
 from harness.record_batches import record_batch
@@ -108,15 +108,15 @@ def test_a_damaged_replica_of_a_compacted_topic_is_named(tmp_path: Path) -> None
         "ERROR certificates_not_exchanged the old ones stay in use",
     ],
 )
-def test_complaints_are_found_with_their_place(tmp_path: Path, words: str) -> None:
+def test_unexpected_errors_are_found_with_their_place(tmp_path: Path, words: str) -> None:
     path = tmp_path / "log.txt"
     path.write_text(f"INFO one\n{words}\n  more\n", encoding="utf-8")
-    (found,) = complaints_in_logs({"broker-1": path, "broker-2": tmp_path / "none"})
+    (found,) = unexpected_errors_in_logs({"broker-1": path, "broker-2": tmp_path / "none"})
     assert found.startswith("broker-1 logged, in line 2 of")
     assert words in found and "  more" in found
 
 
-def test_errors_and_warnings_that_faults_bring_are_no_complaints(tmp_path: Path) -> None:
+def test_errors_and_warnings_that_faults_bring_are_expected(tmp_path: Path) -> None:
     path = tmp_path / "log.txt"
     path.write_text("WARNING fetch_failed\nERROR replica_failed partition=orders-0\n", encoding="utf-8")
-    assert complaints_in_logs({"broker-1": path}) == []
+    assert unexpected_errors_in_logs({"broker-1": path}) == []

@@ -37,7 +37,7 @@ def test_transactions_and_how_they_ended(tmp_path: Path, journal: CopyJournal) -
     for ending, commits in endings:
         name = journal.opens()
         journal.asks(name, {2: (5, 7), 0: (1, 4)}, commits=commits)
-        journal.told(name, ending, f"{ending}\nwith words")
+        journal.ended(name, ending, f"{ending}\nwith words")
     found = read(tmp_path / "j")
     assert [(one.name, one.outcome) for one in found] == [
         ("copier.3.1", "ok"),
@@ -57,7 +57,7 @@ def test_transactions_and_how_they_ended(tmp_path: Path, journal: CopyJournal) -
     ("commits", "outcome", "ending"),
     [(None, "failed", Ending.LEFT_OPEN), (True, "unknown", Ending.UNKNOWN), (False, "failed", Ending.ABORTED)],
 )
-def test_a_copier_that_was_killed_before_it_was_told(
+def test_a_copier_that_was_killed_before_it_got_the_outcome(
     tmp_path: Path, journal: CopyJournal, commits: bool | None, outcome: Outcome, ending: Ending
 ) -> None:
     name = journal.opens()
@@ -78,7 +78,7 @@ def test_one_that_failed_after_its_time_has_timed_out(tmp_path: Path, millisecon
 def test_an_abort_of_which_nothing_is_known_is_no_commit(tmp_path: Path, journal: CopyJournal) -> None:
     name = journal.opens()
     journal.asks(name, {0: (1, 4)}, commits=False)
-    journal.told(name, Ending.UNKNOWN, "timed out")
+    journal.ended(name, Ending.UNKNOWN, "timed out")
     assert [one.outcome for one in read(tmp_path / "j")] == ["failed"]
 
 

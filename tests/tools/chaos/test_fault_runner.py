@@ -187,7 +187,7 @@ def test_a_mistake_in_a_fault_is_trouble_too() -> None:
 def test_after_too_many_faults_the_cluster_comes_to_itself() -> None:
     """The next fault waits until the cluster takes writes again."""
 
-    class Told(FaultRunner):
+    class SignallingRunner(FaultRunner):
         def _await_calm(self, end: float) -> None:
             waits.set()
             super()._await_calm(end)
@@ -204,7 +204,7 @@ def test_after_too_many_faults_the_cluster_comes_to_itself() -> None:
             first[planned.number].wait(60)
 
     plan = [PlannedFault(number, FaultKind.KILL_BROKER, 0.0, 0.0, 0) for number in range(FAULTS_AT_ONCE_MAX + 1)]
-    runner = Told(hall, plan, last, lambda _: None, calm_s=0.0)
+    runner = SignallingRunner(hall, plan, last, lambda _: None, calm_s=0.0)
     thread = threading.Thread(target=runner.run, args=(time.monotonic(), 60.0))
     thread.start()
     assert waits.wait(30)

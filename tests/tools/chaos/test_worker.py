@@ -32,7 +32,7 @@ class FakeClient:
         self._left = operations
         self._stopping = stopping
         self._positions: dict[Spot, int] = {}
-        self._news: list[Ownership] = []
+        self._ownerships: list[Ownership] = []
         self._late: list[tuple[Sending, int, SendResult]] = []
         self.ahead = 0  # offsets that were there before
         self.mute = False  # it never answers
@@ -63,7 +63,7 @@ class FakeClient:
     def poll(self) -> PollResult:
         result = PollResult(fatal=self._operation())
         self._tell()  # answers come when the caller is at something else
-        result.ownerships, self._news = self._news, []
+        result.ownerships, self._ownerships = self._ownerships, []
         for spot, offset in self._positions.items():
             found = self._log[spot][offset - self.ahead :] if offset >= self.ahead else [b"1"]
             result.records += [PolledRecord(spot, offset + index, value) for index, value in enumerate(found)]
@@ -82,7 +82,7 @@ class FakeClient:
     def subscribe(self, topics: Sequence[str]) -> None:
         assert topics == ["orders", "visits"]
         self._positions = {PARTITIONS[0]: 0}
-        self._news = [Ownership((), (PARTITIONS[0],), 0)]
+        self._ownerships = [Ownership((), (PARTITIONS[0],), 0)]
 
     def commit(self, positions: Mapping[Spot, int]) -> None:
         raise ClientError("failed", "the group rebalances")

@@ -17,7 +17,7 @@ def test_what_was_read_is_kept_as_runs() -> None:
     for number in (0, 1, 2, 5, 6, 6):
         reading.take("t", 1, value(number))
     reading.take("s", 0, value(0))
-    assert reading.told() == {"runs": [["s", 0, [[0, 1]]], ["t", 1, [[0, 3], [5, 7], [6, 7]]]]}
+    assert reading.summary() == {"runs": [["s", 0, [[0, 1]]], ["t", 1, [[0, 3], [5, 7], [6, 7]]]]}
     assert counts.done == 7
 
 
@@ -29,9 +29,9 @@ def test_a_pace_makes_up_for_no_long_stall() -> None:
     assert pace.due(AS_FAST_AS_IT_CAN) > 0
 
 
-def test_complaints_are_bounded() -> None:
+def test_the_number_of_errors_is_bounded() -> None:
     counts = Counts()
     for number in range(1000):
-        counts.complain(f"complaint {number}")
-    assert counts.complaints[0] == "complaint 0"
-    assert len(counts.complaints) == 20
+        counts.add_error(f"complaint {number}")
+    assert counts.errors[0] == "complaint 0"
+    assert len(counts.errors) == 20

@@ -55,7 +55,7 @@ def test_a_census_is_read_once_and_only_when_it_is_whole(tmp_path: Path) -> None
 
 def test_a_new_process_under_an_old_name_is_a_new_life() -> None:
     watched = Watched("client", lambda: None, None)
-    watched.told(1.0, 11, {TASKS: 3})
-    watched.told(2.0, 11, {TASKS: 4})
-    watched.told(3.0, 12, {TASKS: 5})
+    watched.add_report(1.0, 11, {TASKS: 3})
+    watched.add_report(2.0, 11, {TASKS: 4})
+    watched.add_report(3.0, 12, {TASKS: 5})
     assert [(life.pid, life.series[TASKS]) for life in watched.lives] == [(11, [(1.0, 3), (2.0, 4)]), (12, [(3.0, 5)])]

@@ -11,7 +11,7 @@ def test_one_run_to_the_end_is_right() -> None:
     assert check_reader({A: 10, B: 0}, {A: [[0, 10]]}) == []
 
 
-def test_what_a_reader_misses_or_gets_twice_is_told() -> None:
+def test_what_a_reader_misses_or_gets_twice_is_reported() -> None:
     assert check_reader({A: 10}, {A: [[0, 4], [6, 10]]}) == ["t-0: lost 2 records from number 4"]
     assert check_reader({A: 10}, {A: [[0, 8]]}) == ["t-0: lost the last 2 of 10 records"]
     assert check_reader({A: 10}, {}) == ["t-0: lost the last 10 of 10 records"]

@@ -65,11 +65,11 @@ def test_produce_and_consume(cluster: FakeCluster) -> None:
 
 
 def test_callbacks_get_metadata_or_error(cluster: FakeCluster) -> None:
-    told: list[tuple[str, RecordMetadata]] = []
+    delivered: list[tuple[str, RecordMetadata]] = []
     done = threading.Event()
 
     def on_success(label: str, metadata: RecordMetadata) -> None:
-        told.append((label, metadata))
+        delivered.append((label, metadata))
         producer.send("orders", b"from a callback", partition=1).add_callback(lambda _: done.set())
 
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -77,19 +77,19 @@ def test_callbacks_get_metadata_or_error(cluster: FakeCluster) -> None:
         future = producer.send("orders", b"x", partition=0).add_callback(on_success, "first")
         assert future.get(10).offset == 0
         assert done.wait(10)
-        assert [label for label, _ in told] == ["first"]
+        assert [label for label, _ in delivered] == ["first"]
         late: list[RecordMetadata] = []
         future.add_callback(late.append)
         assert late == [future.value]
 
 
 def test_flush_waits_for_the_callbacks_too(cluster: FakeCluster) -> None:
-    begun, may_end, told = threading.Event(), threading.Event(), threading.Event()
+    begun, may_end, called = threading.Event(), threading.Event(), threading.Event()
 
     def on_success(_: RecordMetadata) -> None:
         begun.set()
         may_end.wait(10)
-        told.set()
+        called.set()
 
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         future = producer.send("orders", b"x", partition=0).add_callback(on_success)
@@ -99,7 +99,7 @@ def test_flush_waits_for_the_callbacks_too(cluster: FakeCluster) -> None:
             producer.flush(0)
         may_end.set()
         producer.flush()
-        assert told.is_set()
+        assert called.is_set()
 
 
 def test_a_callback_that_raises_harms_nobody(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
@@ -127,19 +127,19 @@ def test_a_callback_cannot_end_the_background_thread(cluster: FakeCluster, error
 
 def test_a_producer_cannot_be_closed_by_its_own_callback_and_can_be_afterwards(cluster: FakeCluster) -> None:
     errors: list[BaseException] = []
-    told = threading.Event()
+    called = threading.Event()
 
     def on_success(_: RecordMetadata) -> None:
         try:
             producer.close()
         except IllegalStateError as error:
             errors.append(error)
-        told.set()
+        called.set()
 
     producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
     producer.send("orders", b"x", partition=0).add_callback(on_success)
     producer.flush(10)
-    assert told.wait(10)
+    assert called.wait(10)
     last = producer.send("orders", b"y", partition=0)
     producer.close()
     assert len(errors) == 1
@@ -156,10 +156,10 @@ def test_who_awaited_on_an_event_loop_that_is_closed_holds_no_other_up(cluster: 
         cluster.brokers[0].pause()
         futures = [producer.send("orders", b"x", partition=0) for _ in range(2)]
         asyncio.run(give_up(futures[0]))
-        told = threading.Event()
-        futures[0].add_callback(lambda _: told.set())
+        called = threading.Event()
+        futures[0].add_callback(lambda _: called.set())
         loop_thread().loop.call_soon_threadsafe(cluster.brokers[0].resume)
-        assert told.wait(10)
+        assert called.wait(10)
         assert [future.get(10).offset for future in futures] == [0, 1]
 
 

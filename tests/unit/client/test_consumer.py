@@ -304,10 +304,10 @@ def test_offsets_by_name_and_by_time() -> None:
     run(body, partitions=2, records=20)
 
 
-def test_a_missing_topic_is_told_once_and_read_when_it_is_there(
+def test_a_missing_topic_is_logged_once_and_read_when_it_is_there(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(consumer_core, "_MISSING_TOLD_AFTER_MS", 0)
+    monkeypatch.setattr(consumer_core, "_MISSING_WARNING_DELAY_MS", 0)
 
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         asked = len(cluster.requests)
@@ -317,8 +317,8 @@ def test_a_missing_topic_is_told_once_and_read_when_it_is_there(
         assert await consumer.poll(20_000)
 
     run(body, "ordres")
-    told = [record.getMessage() for record in caplog.records if "subscribed_topic_missing" in record.getMessage()]
-    assert len(told) == 1 and "topic=ordres error=UNKNOWN_TOPIC_OR_PARTITION" in told[0]
+    warnings = [record.getMessage() for record in caplog.records if "subscribed_topic_missing" in record.getMessage()]
+    assert len(warnings) == 1 and "topic=ordres error=UNKNOWN_TOPIC_OR_PARTITION" in warnings[0]
 
 
 def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
@@ -497,7 +497,7 @@ def test_a_topic_that_is_made_anew_is_an_error_where_nothing_resets_the_offset()
     run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
 
 
-def test_a_reset_that_failed_is_tried_again_once_its_error_was_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reset_that_failed_is_tried_again_once_its_error_was_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     failures = [InvalidRequestError("once"), InvalidRequestError("twice")]
 
     async def fails_first(*given: Any, **named: Any) -> None:
@@ -637,7 +637,7 @@ def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -
 
 
 @pytest.mark.parametrize("refused_first", [True, False])
-def test_what_cannot_be_deserialized_is_told_though_another_partition_has_more(refused_first: bool) -> None:
+def test_a_deserializer_error_is_raised_though_another_partition_has_more(refused_first: bool) -> None:
     def refuse_5000(value: bytes) -> int:
         if value == b"5000":
             raise ValueError("not to be read")

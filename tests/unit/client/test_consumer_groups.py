@@ -40,16 +40,16 @@ class Listener(ConsumerRebalanceListener):
     """Records the calls that it gets."""
 
     def __init__(self) -> None:
-        self.told: list[tuple[str, set[TopicPartition]]] = []
+        self.calls: list[tuple[str, set[TopicPartition]]] = []
 
     def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
-        self.told.append(("revoked", revoked))
+        self.calls.append(("revoked", revoked))
 
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
-        self.told.append(("assigned", assigned))
+        self.calls.append(("assigned", assigned))
 
     def on_partitions_lost(self, lost: set[TopicPartition]) -> None:
-        self.told.append(("lost", lost))
+        self.calls.append(("lost", lost))
 
 
 class World:
@@ -390,15 +390,15 @@ def test_a_commit_that_nobody_awaits_is_carried_out_before_the_group_is_left() -
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", enable_auto_commit=False)
         await read(10, consumer)
-        told: list[KafkaError | None] = []
-        consumer.commit_async(callback=lambda _, error: told.append(error))
+        calls: list[KafkaError | None] = []
+        consumer.commit_async(callback=lambda _, error: calls.append(error))
         await consumer.close()
-        assert (world.committed(P0), told) == (10, [None])
+        assert (world.committed(P0), calls) == (10, [None])
 
     run(body, partitions=1)
 
 
-def test_an_eager_listener_is_told_of_everything_at_each_rebalance() -> None:
+def test_an_eager_listener_gets_all_partitions_at_each_rebalance() -> None:
     async def body(world: World) -> None:
         listener = Listener()
         first = await world.consumer()
@@ -408,7 +408,7 @@ def test_an_eager_listener_is_told_of_everything_at_each_rebalance() -> None:
         await until(lambda: len(second.assignment()) == 2 == len(first.assignment()), first, second)
         await first.close()
         everything = {P0, P1, P2, P3}
-        assert listener.told == [
+        assert listener.calls == [
             ("revoked", set()),
             ("assigned", everything),
             ("revoked", everything),
@@ -419,7 +419,7 @@ def test_an_eager_listener_is_told_of_everything_at_each_rebalance() -> None:
     run(body)
 
 
-def test_kip_429_a_cooperative_listener_is_told_of_what_moves_and_the_rest_is_read_on() -> None:
+def test_kip_429_a_cooperative_listener_gets_what_moves_and_the_rest_is_read_on() -> None:
     async def body(world: World) -> None:
         listener = Listener()
         strategy = {"partition_assignment_strategy": ["cooperative-sticky"]}
@@ -430,7 +430,7 @@ def test_kip_429_a_cooperative_listener_is_told_of_what_moves_and_the_rest_is_re
         await until(lambda: len(second.assignment()) == 2 == len(first.assignment()), first, second)
         kept = first.assignment()
         await until(lambda: world.groups.group("g").state.value == "Stable", first, second)
-        assert [entry for entry in listener.told if entry[1]] == [
+        assert [entry for entry in listener.calls if entry[1]] == [
             ("assigned", {P0, P1, P2, P3}),
             ("revoked", {P0, P1, P2, P3} - kept),
         ]
@@ -470,7 +470,7 @@ def test_no_record_of_a_partition_is_given_out_after_it_was_revoked() -> None:
                     for partition, records in (await second.poll(20)).items():
                         assert records[0].offset == seen.get(partition, 0)
                         seen[partition] = records[-1].offset + 1
-        assert len(listener.told) >= 3
+        assert len(listener.calls) >= 3
 
     run(body)
 
@@ -566,7 +566,7 @@ def test_a_poll_that_is_cancelled_while_it_takes_up_leaves_nothing_undone() -> N
         first.subscribe(["orders"], listener=listener)
         await cancelled_poll()
         await read(40, first)
-        assert listener.told == [("assigned", {P0, P1, P2, P3})] * 2
+        assert listener.calls == [("assigned", {P0, P1, P2, P3})] * 2
         second = await world.consumer("orders", **strategy)
         joining = asyncio.ensure_future(second.poll(15_000))
         await cancelled_poll()
@@ -605,9 +605,9 @@ def test_a_member_that_was_thrown_out_hears_that_its_partitions_are_lost_and_com
         consumer.subscribe(["orders"], listener=listener)
         await read(10, consumer)
         world.groups.restart()
-        await until(lambda: ("lost", {P0}) in listener.told, consumer)
+        await until(lambda: ("lost", {P0}) in listener.calls, consumer)
         await until(has(consumer, 1), consumer)
-        assert [what for what, _ in listener.told] == ["revoked", "assigned", "lost", "assigned"]
+        assert [what for what, _ in listener.calls] == ["revoked", "assigned", "lost", "assigned"]
 
     run(body, partitions=1)
 
@@ -617,21 +617,21 @@ def test_a_listener_of_two_methods_hears_of_lost_partitions_as_of_revoked_ones()
     async def body(world: World) -> None:
         class Two:
             def __init__(self) -> None:
-                self.told: list[tuple[str, set[TopicPartition]]] = []
+                self.calls: list[tuple[str, set[TopicPartition]]] = []
 
             def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
-                self.told.append(("revoked", revoked))
+                self.calls.append(("revoked", revoked))
 
             def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
-                self.told.append(("assigned", assigned))
+                self.calls.append(("assigned", assigned))
 
         listener: Any = Two()
         consumer = await world.consumer()
         consumer.subscribe(["orders"], listener=listener)
         await read(10, consumer)
         world.groups.restart()
-        await until(lambda: len(listener.told) == 4, consumer)
-        assert listener.told == [("revoked", set()), ("assigned", {P0}), ("revoked", {P0}), ("assigned", {P0})]
+        await until(lambda: len(listener.calls) == 4, consumer)
+        assert listener.calls == [("revoked", set()), ("assigned", {P0}), ("revoked", {P0}), ("assigned", {P0})]
 
     run(body, partitions=1)
 
@@ -647,7 +647,7 @@ def test_who_does_not_poll_leaves_the_group_and_joins_again_with_the_next_poll()
         with pytest.raises(CommitFailedError):
             await slow.commit()
         await until(lambda: len(slow.assignment()) == 2 == len(other.assignment()), slow, other)
-        assert ("lost", {P0, P1, P2, P3}) in listener.told
+        assert ("lost", {P0, P1, P2, P3}) in listener.calls
 
     run(body)
 
@@ -731,46 +731,46 @@ def test_commits_are_carried_out_in_the_order_in_which_they_were_asked_for() -> 
         consumer = await world.consumer("orders")
         await read(10, consumer)
         world.groups.faults.append(GroupFault("OffsetCommit", ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, times=3))
-        told: list[tuple[Any, Any]] = []
+        calls: list[tuple[Any, Any]] = []
         for offset in (1, 2):
-            consumer.commit_async({P0: offset}, callback=lambda offsets, error: told.append((offsets, error)))
+            consumer.commit_async({P0: offset}, callback=lambda offsets, error: calls.append((offsets, error)))
         await consumer.commit({P0: 3})
         assert [commit[3] for commit in world.groups.commits] == [1, 2, 3]
-        await until(lambda: len(told) == 2, consumer)
-        assert told == [({P0: OffsetAndMetadata(1)}, None), ({P0: OffsetAndMetadata(2)}, None)]
+        await until(lambda: len(calls) == 2, consumer)
+        assert calls == [({P0: OffsetAndMetadata(1)}, None), ({P0: OffsetAndMetadata(2)}, None)]
 
     run(body, partitions=1)
 
 
-def test_the_callback_of_a_failed_commit_is_told_the_error() -> None:
+def test_the_callback_of_a_failed_commit_gets_the_error() -> None:
     async def body(world: World) -> None:
-        told: list[Any] = []
+        calls: list[Any] = []
         consumer = await world.consumer(
-            "orders", default_offset_commit_callback=lambda offsets, error: told.append(error)
+            "orders", default_offset_commit_callback=lambda offsets, error: calls.append(error)
         )
         await read(10, consumer)
         world.groups.faults.append(GroupFault("OffsetCommit", ErrorCode.OFFSET_METADATA_TOO_LARGE))
         task = consumer.commit_async()
-        await until(lambda: bool(told), consumer)
-        assert told[0].error_code is ErrorCode.OFFSET_METADATA_TOO_LARGE and task.exception() is told[0]
+        await until(lambda: bool(calls), consumer)
+        assert calls[0].error_code is ErrorCode.OFFSET_METADATA_TOO_LARGE and task.exception() is calls[0]
 
     run(body, partitions=1)
 
 
 @pytest.mark.parametrize("begun", [True, False])
-def test_the_callback_of_a_commit_that_was_cancelled_is_not_told_that_all_is_well(begun: bool) -> None:
+def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
     async def body(world: World) -> None:
-        told: list[Any] = []
+        calls: list[Any] = []
         consumer = await world.consumer("orders")
         await read(10, consumer)
         world.groups.faults.append(GroupFault("OffsetCommit", ErrorCode.NONE, hold_s=60))
-        task = consumer.commit_async(callback=lambda offsets, error: told.append((offsets[P0].offset, error)))
+        task = consumer.commit_async(callback=lambda offsets, error: calls.append((offsets[P0].offset, error)))
         if begun:
             await until(lambda: world.groups.calls["OffsetCommit"] > 0)
         task.cancel()
-        await until(lambda: bool(told), consumer)
-        assert told[0][0] == 10 and isinstance(told[0][1], KafkaError)
-        assert "may or may not have been committed" in str(told[0][1])
+        await until(lambda: bool(calls), consumer)
+        assert calls[0][0] == 10 and isinstance(calls[0][1], KafkaError)
+        assert "may or may not have been committed" in str(calls[0][1])
 
     run(body, partitions=1)
 
@@ -822,7 +822,7 @@ def test_kip_345_a_static_member_comes_back_to_its_partitions_without_a_rebalanc
     run(body)
 
 
-def test_kip_345_who_is_replaced_under_its_instance_id_is_told() -> None:
+def test_kip_345_a_replaced_static_member_gets_an_error() -> None:
     async def body(world: World) -> None:
         one = await world.consumer("orders", group_instance_id="one")
         await read(10, one)
@@ -870,7 +870,7 @@ def test_an_assignor_of_ones_own() -> None:
     run(body)
 
 
-def test_a_subscription_that_an_assignor_cannot_make_is_told_by_poll() -> None:
+def test_poll_raises_if_an_assignor_cannot_make_its_subscription() -> None:
     class Broken(Assignor):
         name = "broken"
 
@@ -1000,7 +1000,7 @@ def test_what_was_read_of_partitions_that_are_no_longer_assigned_is_committed() 
     run(body)
 
 
-def test_what_has_no_committed_offset_is_told_by_each_poll_until_it_is_sought() -> None:
+def test_each_poll_raises_for_a_missing_committed_offset_until_a_seek() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer(auto_offset_reset="none")
         consumer.assign([P0])
@@ -1020,7 +1020,7 @@ def test_what_has_no_committed_offset_is_told_by_each_poll_until_it_is_sought() 
     run(body)
 
 
-def test_committed_offsets_that_could_not_be_had_are_asked_for_again_after_poll_has_told_of_it() -> None:
+def test_a_failed_offset_fetch_is_repeated_after_poll_has_raised_its_error() -> None:
     async def body(world: World) -> None:
         world.groups.faults.append(GroupFault("OffsetFetch", ErrorCode.UNKNOWN_SERVER_ERROR))
         consumer = await world.consumer("orders")

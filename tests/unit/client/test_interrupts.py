@@ -298,7 +298,7 @@ class NotingLock(StruckLock):
 
 
 @pytest.mark.interpreted
-def test_the_sender_is_told_of_a_batch_before_a_signal_handler_may_add_to_it(
+def test_the_sender_is_notified_of_a_batch_before_a_signal_handler_may_add_to_it(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A handler that added to a batch of which nobody was told, and then waited for it, would wait for ever."""

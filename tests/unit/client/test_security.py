@@ -14,7 +14,7 @@ USER = {"sasl_plain_username": "ann", "sasl_plain_password": "hidden"}
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         ({"security_protocol": "TLS"}, "security_protocol: 'TLS' is not valid"),
         ({"security_protocol": "SASL_SSL"}, "requires sasl_plain_username"),
@@ -35,10 +35,10 @@ USER = {"sasl_plain_username": "ann", "sasl_plain_password": "hidden"}
         ({"security_protocol": "SASL_SSL", **USER, "sasl_plain_password": 5}, "sasl_plain_password: must be a string"),
     ],
 )
-def test_arguments_that_do_not_fit_are_refused(arguments: dict[str, Any], complaint: str) -> None:
+def test_arguments_that_do_not_fit_are_refused(arguments: dict[str, Any], message: str) -> None:
     with pytest.raises(KafkaConfigurationError) as refused:
         admin_config(arguments)
-    assert complaint in str(refused.value)
+    assert message in str(refused.value)
     assert "hidden" not in str(refused.value)
 
 
@@ -72,7 +72,7 @@ def test_arguments_may_come_from_a_file(tmp_path: Path, monkeypatch: pytest.Monk
     "response",
     ["", "r=other,s=c2FsdA==,i=4096", "r={},s=!,i=4096", "r={},s=c2FsdA==,i=4095", "r={},s=c2FsdA==,i=99999999"],
 )
-def test_a_stranger_in_place_of_the_broker_learns_nothing(response: str) -> None:
+def test_an_impostor_in_place_of_the_broker_learns_nothing(response: str) -> None:
     login = ScramLogin("SCRAM-SHA-256", "ann", "hidden")
     nonce = login.first().decode().partition("r=")[2] + "x"
     with pytest.raises(SaslAuthenticationFailedError, match="invalid answer"):

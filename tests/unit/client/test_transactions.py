@@ -350,7 +350,7 @@ def test_a_block_that_still_sends_after_the_end_of_its_transaction_raises_a_docu
     run(body)
 
 
-def test_t23_a_second_producer_with_the_id_takes_over_and_the_first_is_told_to_stop() -> None:
+def test_t23_a_second_producer_with_the_id_takes_over_and_the_first_is_fenced() -> None:
     async def body(world: World) -> None:
         first, second = await world.producer(), await world.producer()
         await first.begin_transaction()

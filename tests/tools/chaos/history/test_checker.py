@@ -141,7 +141,7 @@ class TestInconsistentOffsets:
         history.send(2, (200, 0))
         only(history, AnomalyName.INCONSISTENT_OFFSETS)
 
-    def test_is_told_once_however_often_it_is_read(self) -> None:
+    def test_is_reported_once_however_often_it_is_read(self) -> None:
         history = HandMade()
         history.send(1, (100, 0), (101, 1))
         history.send(9, (200, None), outcome="unknown")

@@ -100,26 +100,26 @@ class TestReplicas:
 
 
 class TestCommittedOffsets:
-    def committed(self, told: int | None, *logged: tuple[int, int]) -> HandMade:
+    def committed(self, reported: int | None, *logged: tuple[int, int]) -> HandMade:
         history = HandMade()
         history.assign(1, {0: 0})
         history.commit(1, 4, outcome="unknown")
-        history.final_committed(told)
+        history.final_committed(reported)
         for broker in (1, 2):
             history.compacted(broker, *WHOLE, committed=logged)
         return history
 
-    def test_told_as_it_lies_there(self) -> None:
+    def test_the_reported_offset_is_in_the_log(self) -> None:
         history = self.committed(4, (0, 4))
         assert_fine(history)
         assert check(history.entries).ok
 
-    def test_nothing_told_and_nothing_there(self) -> None:
+    def test_nothing_reported_and_nothing_in_the_log(self) -> None:
         assert_fine(self.committed(None))
 
-    @pytest.mark.parametrize(("told", "logged", "words"), [(4, 3, "says 3"), (None, 4, "had committed nothing")])
-    def test_another_offset_lies_there(self, told: int | None, logged: int, words: str) -> None:
-        verdict = check(self.committed(told, (0, logged)).entries)
+    @pytest.mark.parametrize(("reported", "logged", "words"), [(4, 3, "says 3"), (None, 4, "had committed nothing")])
+    def test_another_offset_lies_there(self, reported: int | None, logged: int, words: str) -> None:
+        verdict = check(self.committed(reported, (0, logged)).entries)
         assert dict(verdict.counts) == {AnomalyName.COMMITTED_DIFFERS: 2}, "each of the two replicas"
         assert words in verdict.anomalies[0].description
 
@@ -132,7 +132,7 @@ class TestCommittedOffsets:
         history.compacted(3, *WHOLE)
         assert only(history, AnomalyName.COMMITTED_DIFFERS).entries == (2, 5)
 
-    def test_what_is_told_at_the_end_must_be_what_was_committed(self) -> None:
+    def test_the_offset_reported_at_the_end_must_be_the_committed_one(self) -> None:
         history = HandMade()
         history.assign(1, {0: 0})
         history.commit(1, 0)

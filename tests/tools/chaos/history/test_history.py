@@ -106,7 +106,7 @@ def test_another_version_is_not_read(tmp_path: Path) -> None:
         HistoryFile(tmp_path / "h.jsonl")
 
 
-def test_a_damaged_line_is_told_with_its_number(tmp_path: Path) -> None:
+def test_a_damaged_line_is_reported_with_its_number(tmp_path: Path) -> None:
     path = _write(tmp_path / "h.jsonl", WHOLE)
     lines = path.read_text().splitlines(keepends=True)
     lines[2] = lines[2].replace("[", "", 1)

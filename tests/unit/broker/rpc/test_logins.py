@@ -229,7 +229,7 @@ def test_the_sdk_speaks_tls(tmp_path: Path) -> None:
     run(tmp_path / "2", ListenerSecurity(TlsConfig(files, ssl.CERT_REQUIRED), principal_rules=rules), with_certificate)
 
 
-def test_a_wrong_password_is_told_as_such(tmp_path: Path) -> None:
+def test_a_wrong_password_is_reported_as_such(tmp_path: Path) -> None:
     def produce(address: str) -> None:
         with (
             Producer(bootstrap_servers=address, **login_of(password="wrong")) as producer,

@@ -49,7 +49,7 @@ def test_topics_from_creation_to_deletion() -> None:
     run(body)
 
 
-def test_defaults_and_assignments_are_told_as_kafka_tells_them() -> None:
+def test_defaults_and_assignments_are_encoded_as_in_kafka() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         await admin.create_topics(
             [NewTopic("a"), NewTopic("b", replica_assignments={1: [2], 0: [1]}, topic_configs={"retention.ms": "5"})],

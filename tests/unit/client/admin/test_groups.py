@@ -112,8 +112,8 @@ def test_offsets_are_read_set_and_deleted(cluster: FakeCluster, admin: Admin) ->
 def test_offsets_that_are_not_known_in_time_are_left_out_if_asked_for(cluster: FakeCluster) -> None:
     cluster.partition("orders", 0).leader = None
     with Admin(bootstrap_servers=cluster.bootstrap_servers, request_timeout_ms=600_000) as admin:
-        (told,) = admin.list_offsets({P0: -1, P1: -1}, within_ms=100)
-    assert told == P1
+        (listed,) = admin.list_offsets({P0: -1, P1: -1}, within_ms=100)
+    assert listed == P1
 
 
 def test_members_are_removed(cluster: FakeCluster, admin: Admin) -> None:
@@ -134,7 +134,7 @@ def test_calls_are_tried_again_where_the_coordinator_moves(cluster: FakeCluster,
 
 def test_the_blocking_consumer_commits_wakes_and_tells_its_listener_in_its_own_thread(cluster: FakeCluster) -> None:
     threads: list[threading.Thread] = []
-    told: list[Any] = []
+    errors: list[Any] = []
 
     class Listener(ConsumerRebalanceListener):
         def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
@@ -154,11 +154,11 @@ def test_the_blocking_consumer_commits_wakes_and_tells_its_listener_in_its_own_t
         with pytest.raises(CommitFailedError), member(cluster, "other") as evicted:
             cluster.groups.restart()
             evicted.commit()
-        future = consumer.commit_async({P0: 16}, callback=lambda offsets, error: told.append(error))
+        future = consumer.commit_async({P0: 16}, callback=lambda offsets, error: errors.append(error))
         with pytest.raises(CommitFailedError):
             future.result(5)
         consumer.poll()
-        assert isinstance(told[0], CommitFailedError)
+        assert isinstance(errors[0], CommitFailedError)
         timer = threading.Timer(0.05, consumer.wakeup)
         timer.start()
         with pytest.raises(WakeupError):
@@ -245,9 +245,9 @@ def test_klamm_groups_reset_offsets(
     assert dry.exit_code == 0 and "--execute" in dry.stdout
     assert admin.list_consumer_group_offsets("g") == {P0: OffsetAndMetadata(5)}
     done = klamm(*command, "--execute", "--json", cluster=cluster)
-    told = {entry["partition"]: entry["new_offset"] for entry in json.loads(done.stdout)["offsets"]}
+    printed = {entry["partition"]: entry["new_offset"] for entry in json.loads(done.stdout)["offsets"]}
     found = {partition.partition: entry.offset for partition, entry in admin.list_consumer_group_offsets("g").items()}
-    assert found == told == dict(enumerate(expected))
+    assert found == printed == dict(enumerate(expected))
 
 
 def test_klamm_groups_reset_offsets_of_some_partitions(cluster: FakeCluster, admin: Admin) -> None:

@@ -145,7 +145,7 @@ def test_a_transaction_whose_owner_may_not_be_seen_does_not_count_as_hanging(
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         (["abort"], "name a transactional id"),
         (["abort", "billing", "--topic", "orders"], "use either transactional ids"),
@@ -156,11 +156,11 @@ def test_a_transaction_whose_owner_may_not_be_seen_does_not_count_as_hanging(
     ],
 )
 def test_wrong_arguments_are_explained(
-    cluster: FakeCluster, dead: Producer, arguments: list[str], complaint: str
+    cluster: FakeCluster, dead: Producer, arguments: list[str], message: str
 ) -> None:
     refused = klamm("transactions", *arguments, cluster=cluster)
     assert refused.exit_code in (1, 2)
-    assert complaint in " ".join(refused.stderr.split())
+    assert message in " ".join(refused.stderr.split())
 
 
 def values(cluster: FakeCluster, *options: str) -> list[str]:

@@ -141,7 +141,7 @@ def test_a_paused_partition_gives_and_wants_nothing() -> None:
     assert not position.has_data and not position.wants_data
 
 
-def test_after_a_reset_the_epoch_of_what_was_read_before_is_no_longer_told() -> None:
+def test_after_a_reset_the_last_fetched_epoch_is_no_longer_sent() -> None:
     position = at(100)
     position.position_epoch = position.last_fetched_epoch = 0  # as after a committed offset
     position.out_of_range(LATEST)

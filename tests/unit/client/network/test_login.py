@@ -69,8 +69,8 @@ def test_a_login_takes_no_longer_than_the_call_may() -> None:
     ],
 )
 def test_a_client_that_does_not_agree_about_tls_hears_what_to_set(said: str, has_tls: bool, advice: str | None) -> None:
-    told = _advice(f"no broker responds: {said}", has_tls=has_tls)
-    assert not told if advice is None else advice in told
+    given = _advice(f"no broker responds: {said}", has_tls=has_tls)
+    assert not given if advice is None else advice in given
 
 
 def test_no_broker_waits_for_the_identity_provider() -> None:

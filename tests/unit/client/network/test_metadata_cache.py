@@ -76,7 +76,7 @@ def test_metadata_behind_a_hint_does_not_undo_it() -> None:
     assert cache.leader_of(ORDERS) == Leader(3, 5)
 
 
-def test_a_topic_that_is_told_again_as_it_was_is_no_news_but_as_new_as_the_answer() -> None:
+def test_an_unchanged_topic_is_no_change_but_as_new_as_the_response() -> None:
     cache = MetadataCache()
     cache.update(response(5, leader=1, epoch=3), asked=["orders"])
     topic, version = cache.topic("orders"), cache.version

@@ -100,7 +100,7 @@ def test_the_first_batch_of_a_producer_id_goes_alone_until_it_is_written() -> No
     assert not queue.may_send(0)
 
 
-def test_rule_17_a_leader_that_was_not_heard_of_for_long_may_have_forgotten_the_producer_id() -> None:
+def test_rule_17_a_leader_may_have_forgotten_the_producer_id_after_a_long_silence() -> None:
     # If the first batch were refused, the second could be accepted with any sequence, and the two would change places.
     queue, batches = queue_of(3)
     assert send_all(queue, KNOWN_MS + 1) == batches[:1]

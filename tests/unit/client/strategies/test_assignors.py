@@ -165,8 +165,8 @@ def test_sticky_assignments_are_complete_even_and_keep_what_they_can(
         if data.draw(st.booleans()) and len(entries) > 1
         else [*entries, member("new", *entries[0].subscription.topics)]
     )
-    told = sticky_members(changed, assignment, 3, cooperative=cooperative)
-    after = final().assign(found, told)
+    next_members = sticky_members(changed, assignment, 3, cooperative=cooperative)
+    after = final().assign(found, next_members)
     if cooperative:
         after = final().assign(found, sticky_members(changed, after, 4, cooperative=True))
     check_complete(after, found, changed)

@@ -160,11 +160,11 @@ def test_a_heartbeat_without_an_answer_is_sent_again_soon() -> None:
     ("error", "member_id"), [(ErrorCode.UNKNOWN_MEMBER_ID, ""), (ErrorCode.ILLEGAL_GENERATION, "m")]
 )
 def test_a_lost_membership_is_joined_anew_and_what_was_owned_is_lost(error: ErrorCode, member_id: str) -> None:
-    for machine, told in (
+    for machine, event in (
         (one := stable(), lambda: one.heartbeat_answered(1, error, 0)),
         (two := stable(), lambda: two.commit_refused(1, error)),
     ):
-        assert told() == [WakeUser()]
+        assert event() == [WakeUser()]
         assert (machine.state, machine.lost, machine.generation_id) == (MemberState.PREPARING, True, None)
         assert machine.next_deadline_ms() is None or not machine.tick(INTERVAL_MS), "no heartbeats"
         [join] = machine.prepared(lost=True)
@@ -262,7 +262,7 @@ def test_a_change_during_a_rebalance_makes_another_one(when: str) -> None:
     assert join == SendJoin(attempt + 1, "m", "topics have changed")
 
 
-def test_a_commit_told_of_a_rebalance_takes_part_in_it() -> None:
+def test_a_member_joins_a_rebalance_that_a_commit_reveals() -> None:
     machine = stable()
     assert machine.commit_refused(1, ErrorCode.REBALANCE_IN_PROGRESS) == [WakeUser()]
     assert machine.state is MemberState.PREPARING
