@@ -114,6 +114,7 @@ class CommitTopics:
         deleted_ms = self._deleted_ms.get(offset.topic) if is_member else None
         if deleted_ms is not None and self._is_recent(deleted_ms):
             return offset
+        # client case: leader-epoch-0
         return replace(offset, leader_epoch=None)
 
     def unknown(self, name: str, partition: int, topic_id: TopicId | None = None) -> ErrorCode:

@@ -1,7 +1,11 @@
-"""What a client's library does when its transaction took too long. Pure.
+"""The index of all special cases for client libraries (`CLIENT_CASES`), and how the broker recognizes a library. Pure.
 
-Its producer is not fenced: it may abort, ask for its next epoch (KIP-360), and go on. But libraries only do so after
-certain errors, and they do not agree on any:
+A special case is behaviour that the protocol does not require, but some library needs. Its code stays where it acts,
+under a comment that names its row. CONTRIBUTING.md says how to add one.
+
+Clients name their software in ApiVersions (KIP-511). Most cases that depend on that name concern a transaction that
+took too long. Its producer is not fenced: it may abort, ask for its next epoch (KIP-360), and go on. But libraries only
+do so after certain errors, and they do not agree on any:
 
     library                     a record that came too late    any other request
     Kafka's Java client         INVALID_PRODUCER_EPOCH         INVALID_PRODUCER_ID_MAPPING
@@ -10,20 +14,18 @@ certain errors, and they do not agree on any:
 
 librdkafka does not ask for its next epoch after every such error, so its abort gets INVALID_PRODUCER_ID_MAPPING, too.
 It then asks, and tells its user that the abort has succeeded.
-
-Clients name their software in ApiVersions (KIP-511).
 """
 
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 from .messages import get
 
 
 class ClientLibrary(Enum):
-    """As far as the table and OffsetFetch need them."""
+    """The libraries that the broker tells apart by their names."""
 
     LIBRDKAFKA = auto()  # also in the clients of Confluent for Python, Go, .NET and JavaScript
     GIVES_UP = auto()  # kafka-python 3.0, and what is older than KIP-360, such as aiokafka 0.14
@@ -51,3 +53,249 @@ def library_of(request: Any, version: int) -> ClientLibrary:
     if name.startswith("confluent-kafka-") or "rdkafka" in name + get(request, "client_software_version", ""):
         return ClientLibrary.LIBRDKAFKA
     return ClientLibrary.GIVES_UP if name == "kafka-python" else ClientLibrary.OTHER
+
+
+class Evidence(Enum):
+    """What the test of a special case shows."""
+
+    LIBRARY = auto()  # the real library runs, and misbehaves without the case
+    RESPONSE = auto()  # the real library runs; its fault is a race or a delay, so the test checks what it receives
+    REPLAY = auto()  # the library does not run in the tests; the test sends the requests that it would send
+
+
+class ClientCase(NamedTuple):
+    """One special case."""
+
+    name: str
+    library: str
+    versions: str  # in which it was seen, in the order of the libraries
+    file: str
+    what: str
+    test: str  # fails without the case
+    evidence: Evidence = Evidence.LIBRARY
+
+
+CLIENT_CASES: Final = (
+    # --- chosen by the name of the client ---
+    ClientCase(
+        name="late-record",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/shared/transaction_errors.py",
+        what="A record after the time-out of its transaction gets UNKNOWN_PRODUCER_ID; the usual error is fatal.",
+        test="test_t26_each_library_says_whether_its_producer_can_go_on",
+    ),
+    ClientCase(
+        name="fenced-after-time-out",
+        library="kafka-python, aiokafka",
+        versions="3.0, 0.15",
+        file="broker/kafka/handlers/shared/transaction_errors.py",
+        what="They cannot go on after a time-out, so they get the error that their users know from Kafka.",
+        test="test_t26_each_library_says_whether_its_producer_can_go_on",
+    ),
+    ClientCase(
+        name="abort-after-time-out",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/end_txn.py",
+        what="The abort gets INVALID_PRODUCER_ID_MAPPING, so that the client asks for its new epoch.",
+        test="test_t38_after_its_abort_a_producer_of_librdkafka_has_the_epoch_that_the_time_out_has_raised",
+    ),
+    ClientCase(
+        name="abort-without-partitions",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/end_txn.py",
+        what="The same if the first partition was refused; INVALID_TXN_STATE is fatal.",
+        test="test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused",
+    ),
+    ClientCase(
+        name="offset-fetch-reconnect",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/offset_fetch.py",
+        what="The connection is closed instead of NOT_COORDINATOR, which it does not retry (its issue 5586).",
+        test="test_librdkafka_gets_its_offsets_although_the_coordinator_has_just_moved",
+    ),
+    # --- producers ---
+    ClientCase(
+        name="overtaking-batch",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/replication/client_workarounds.py",
+        what="A batch behind a refused one is refused, too. Its ack would count for both.",
+        test="test_rule_17_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight",
+    ),
+    ClientCase(
+        name="unknown-producer",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/log/producer_state.py",
+        what="At a later leader a new producer must begin at sequence 0. An ack would count for lost batches.",
+        test="test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
+    ),
+    ClientCase(
+        name="early-batch",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/replication/client_workarounds.py",
+        what="A later leader refuses a gap once with a retriable error; the usual one stops the producer.",
+        test="test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
+    ),
+    ClientCase(
+        name="any-sequence-after-a-minute",
+        library="aiokafka",
+        versions="0.15",
+        file="broker/replication/client_workarounds.py",
+        what="It keeps its epoch after `unknown-producer`, and could never write again.",
+        test="test_aiokafka_can_write_again_a_minute_after_its_sequence_was_refused",
+    ),
+    ClientCase(
+        name="produce-version-0",
+        library="librdkafka",
+        versions="2.0.2",
+        file="broker/kafka/table.py",
+        what="Produce is advertised from version 0 on, or the client does not compress (KAFKA-18659).",
+        test="test_batches_are_compressed",
+    ),
+    ClientCase(
+        name="max-timestamp",
+        library="kafka-go, Sarama",
+        versions="0.4, before its pull request 3108",
+        file="broker/replication/batches/prepared_batch.py",
+        what="The largest timestamp in a batch's header is corrected, as in Kafka.",
+        test="test_a_record_is_found_by_its_time_wherever_it_is_in_its_batch",
+        evidence=Evidence.REPLAY,
+    ),
+    ClientCase(
+        name="repeated-commit",
+        library="Flink's Kafka connector",
+        versions="5.0",
+        file="broker/transactions/decisions.py",
+        what="After a crash it repeats with protocol 1 a commit that it made with protocol 2.",
+        test="test_flinks_sink_can_repeat_a_commit_with_the_older_protocol",
+        evidence=Evidence.REPLAY,
+    ),
+    # --- consumers and groups ---
+    ClientCase(
+        name="record-attributes",
+        library="kafka-python, aiokafka",
+        versions="3.0, 0.14",
+        file="proto/records/check.py",
+        what="Records with attributes above 127 are refused, because these consumers would misread them.",
+        test="test_no_producer_can_write_a_record_that_kafka_python_misreads",
+    ),
+    ClientCase(
+        name="empty-batches",
+        library="kafka-go",
+        versions="0.4",
+        file="broker/log/consumer_read.py",
+        what="Consumers do not get the empty batches that compaction leaves; it would ask for them forever.",
+        test="test_an_offset_in_a_segment_that_compaction_left_empty_brings_the_next_records",
+        evidence=Evidence.REPLAY,
+    ),
+    ClientCase(
+        name="join-of-replaced-group",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/groups/classic/rebalance.py",
+        what="A join that waits while its group changes type succeeds; an error would reach the application.",
+        test="test_librdkafka_reports_no_error_if_the_group_changes_its_type_during_a_join",
+    ),
+    ClientCase(
+        name="leader-epoch-0",
+        library="Sarama, franz-go",
+        versions="1.41 to 1.42.0, any",
+        file="broker/groups/commit_topics.py",
+        what='In a commit, leader epoch 0 may mean "unknown"; such commits would be dropped.',
+        test="test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later",
+        evidence=Evidence.REPLAY,
+    ),
+    # --- brokers that fail ---
+    ClientCase(
+        name="wait-for-new-leader",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/metadata.py",
+        what="Metadata waits for the successor of a crashed leader; the client would ask again only a second later.",
+        test="test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed",
+        evidence=Evidence.RESPONSE,
+    ),
+    ClientCase(
+        name="wait-for-new-coordinator",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/find_coordinator.py",
+        what="FindCoordinator waits likewise; the client may wait for the old one forever (its issues 5456, 5511).",
+        test="test_librdkafka_is_never_sent_to_a_coordinator_that_has_crashed",
+        evidence=Evidence.RESPONSE,
+    ),
+    ClientCase(
+        name="crashed-broker-listed",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/metadata.py",
+        what="A crashed broker stays in the metadata for a second, or the client often forgets the new leader.",
+        test="test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed",
+        evidence=Evidence.RESPONSE,
+    ),
+    ClientCase(
+        name="all-brokers-fenced",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/metadata.py",
+        what="Metadata never lists no broker at all, after which the client may never send another request.",
+        test="test_librdkafka_keeps_a_broker_to_ask_while_all_are_fenced",
+        evidence=Evidence.RESPONSE,
+    ),
+    # --- connections and logins ---
+    ClientCase(
+        name="telemetry-subscription-id",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/shared/client_telemetry.py",
+        what="The empty subscription has id 0, or each new client prints a line.",
+        test="test_a_program_logs_nothing_about_telemetry",
+    ),
+    ClientCase(
+        name="tls-alert",
+        library="Kafka's Java client",
+        versions="4.3",
+        file="broker/kafka/wrong_protocol.py",
+        what="TLS at a listener without it gets an alert; after a closed connection the client keeps trying.",
+        test="test_java_with_tls_gives_up_at_once_at_a_listener_without",
+    ),
+    ClientCase(
+        name="no-tls-alert",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/wrong_protocol.py",
+        what="It gets no such alert, because it explains a closed connection better.",
+        test="test_librdkafka_with_tls_is_disconnected_without_an_alert",
+    ),
+    ClientCase(
+        name="scram-nonce",
+        library="librdkafka",
+        versions="before 2.6.1",
+        file="broker/security/sasl/scram.py",
+        what="Its last SCRAM message repeats its part of the nonce, so only the end is compared, as in Kafka.",
+        test="test_kcat",
+    ),
+    ClientCase(
+        name="refused-token",
+        library="kafkajs",
+        versions="2.2.4",
+        file="broker/kafka/sasl_login.py",
+        what="A refused OAUTHBEARER token gets an error code at once; the client does not read RFC 7628's message.",
+        test="test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one",
+        evidence=Evidence.REPLAY,
+    ),
+    ClientCase(
+        name="close-delay",
+        library="kafka-python",
+        versions="3.0",
+        file="broker/kafka/connection.py",
+        what="After a failed login the connection stays open for a moment, or the client loses the reason.",
+        test="test_kafka_python_logs_the_reason_of_every_failed_login",
+    ),
+)

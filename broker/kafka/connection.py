@@ -435,7 +435,8 @@ class Connection(asyncio.BufferedProtocol):
         self._pump()
         self._settle()
         if self._login is not None and self._login.failure is not None and not self._closing:
-            # Some clients throw away what they have received when they see the end of the connection behind it.
+            # kafka-python discards a response if it sees the end of the connection behind it.
+            # client case: close-delay
             delay = 0 if slot.parts is None else _CLOSE_DELAY_SECONDS
             asyncio.get_running_loop().call_later(delay, self.close, self._login.failure)
 

@@ -194,6 +194,7 @@ class SaslLogin:
 
     def _accept(self, response: Response, version: int) -> bytes:
         """:raises LoginError: the login has failed"""
+        # client case: refused-token
         if response.refusal is not None:
             # kafkajs does not read the token: it would take itself for logged in, and connect again and again.
             raise response.refusal

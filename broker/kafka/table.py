@@ -32,6 +32,7 @@ _ROWS: Final = (
     # If a broker does not advertise version 0, older librdkafka (such as 2.0.2) assumes that it knows no gzip, snappy
     # or lz4, and sends everything uncompressed. So version 0 is advertised but not served, as in Apache Kafka 4
     # (KAFKA-18659).
+    # client case: produce-version-0
     Api(0, "produce", 3, 13, pipelined=True, by_hand=True, bulky=True, advertised_min_version=0),
     Api(1, "fetch", 4, 18, by_hand=True),
     Api(2, "list_offsets", 1, 11),

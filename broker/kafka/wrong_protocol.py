@@ -32,6 +32,7 @@ _TLS_REASON: Final = "the client speaks TLS, and this listener does not; set sec
 # A closed connection they would take for a broken network, and go on trying.
 _TLS_OF_JAVA: Final = WrongProtocol(b"\x15\x03\x03\x00\x02\x02\x28", _TLS_REASON)
 # librdkafka explains a closed connection best: "connecting to a PLAINTEXT broker listener?"
+# client case: no-tls-alert
 _TLS: Final = WrongProtocol(b"", _TLS_REASON)
 _HTTP_1_BEGINNINGS: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC", b"TRAC")
 
@@ -42,5 +43,6 @@ def recognize(beginning: bytes) -> WrongProtocol | None:
         return _HTTP_2
     if beginning.startswith(b"\x16\x03"):
         # The first record of Java's TLS says version 3.3, that of OpenSSL and most others 3.1.
+        # client case: tls-alert
         return _TLS_OF_JAVA if beginning[2] == 3 else _TLS
     return _HTTP_1 if beginning in _HTTP_1_BEGINNINGS else None

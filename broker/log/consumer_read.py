@@ -34,6 +34,7 @@ def read_for_consumer(
         return data  # only compaction makes such batches
     for _ in range(SKIPPED_READS_MAX):
         data = bytes(data)
+        # client case: empty-batches
         if _EMPTY_LENGTH not in data:
             break
         kept, next_offset = _with_records(data)

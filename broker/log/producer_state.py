@@ -181,6 +181,7 @@ class ProducerStates:
     def _check_unknown(self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int) -> None:
         if header.base_sequence == 0:
             return
+        # client case: unknown-producer
         may_be_known = is_first_leader or header.producer_id <= self.forgotten_up_to
         if transaction_version < 2 and (may_be_known or header.producer_id in self._any_sequence):
             return

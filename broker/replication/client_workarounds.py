@@ -51,6 +51,7 @@ class ClientWorkarounds:
         if overtaken is None and request.topic_id is not None:
             overtaken = refused.overtaken_by(request.topic_id, number, header, states, now_ms)
         self.active = bool(refused)
+        # client case: overtaking-batch
         if overtaken is None:
             return None
         return ProduceOutcome(overtaken, "a batch before this one was refused, and has not come again")
@@ -67,6 +68,7 @@ class ClientWorkarounds:
             header, states = parse_header(request.records), partition.log.producer_states
             name, refused = (request.topic, request.partition), self._refused_batches
             is_unknown = states.get(header.producer_id) is None and not header.is_transactional
+            # client case: any-sequence-after-a-minute
             if is_unknown and refused.gave_up(*name, header, now_ms):
                 logger.warning(
                     "producer_taken_at_any_sequence partition=%s epoch=%d producer=%d sequence=%d",
@@ -79,6 +81,7 @@ class ClientWorkarounds:
                 return None
             code = refused.came_early(*name, header, states, leader.leader_epoch, now_ms)
             self.active = bool(refused)
+            # client case: early-batch
             if code is not None:
                 return ProduceOutcome(code, f"{error}; to come again behind what is under way")
         return refusal(error)

@@ -10,10 +10,10 @@ batch, and librdkafka takes its ack for an ack of the first, which is lost.
 So here the second is refused like the first, until the first has been sent again: the client then sends both again, in
 order. A client that does not send the first again within `FORGOTTEN_AFTER_MS` has given up, and Kafka's rules apply.
 
-The missing batches may also be in flight to an earlier leader: librdkafka sends the next batch to the new leader before
-the old one has answered. So a later leader refuses such an early batch once, with a retriable error. The client then
-waits for all batches in flight, and sends them in order. If the early batch arrives first again, the missing ones will
-not come.
+The missing batches may also be in flight to an earlier leader: librdkafka sometimes sends the next batch to the new
+leader before the old one has answered. So a later leader refuses such an early batch once, with a retriable error. The
+client then waits for all batches in flight, and sends them in order. If the early batch arrives first again, the
+missing ones will not come.
 
 Some clients (aiokafka) then neither start a new producer epoch nor give up, but fail one batch after another. After
 `GIVEN_UP_AFTER_MS`, which is longer than any request is in flight, such a client has reported the first batches to its

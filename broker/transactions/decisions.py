@@ -190,6 +190,7 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
     bumps = request.client_version >= EPOCH_BUMPS
     # With protocol 2, an epoch has one transaction, so the request can mean no other. Flink's sink repeats it with
     # protocol 1: after a crash, it ends again what it had prepared.
+    # client case: repeated-commit
     may_repeat = bumps or metadata.timed_out or request.commits == state.is_commit
     if may_repeat and sender == metadata.former and state is not TransactionState.EMPTY:
         return _end_again(request, metadata, context)

@@ -107,6 +107,7 @@ class RecordCheck:
                 else:
                     size, position = _read_number(data, position, 32)
                 end = position + (size >> 1)
+                # client case: record-attributes
                 if data[position] > 0x7F:
                     raise InvalidRecordError(f"record {number} of the batch has attributes that nobody knows")
                 time_at = position = position + 1

@@ -141,6 +141,16 @@ def test_tools_report_what_a_cluster_lacks_and_which_release_it_is_like(tools: K
         assert error in done.stdout + done.stderr
 
 
+def test_java_with_tls_gives_up_at_once_at_a_listener_without(
+    tools: KafkaTools, one_broker: LocalCluster, tmp_path: Path
+) -> None:
+    settings = tmp_path / "client.properties"
+    settings.write_text("security.protocol=SSL\nrequest.timeout.ms=20000\ndefault.api.timeout.ms=20000\n")
+    at = ("--bootstrap-server", one_broker.kafka_bootstrap_servers, "--command-config", str(settings))
+    refused = tools.call("kafka-topics", *at, "--list")
+    assert "SSL handshake failed" in refused.stdout + refused.stderr
+
+
 def test_the_failure_of_a_tool_is_noticed(tools: KafkaTools) -> None:
     """All of them run in one JVM, which has to notice it, and to go on."""
     mistaken = tools.call("kafka-topics", "--no-such-option")

@@ -86,14 +86,18 @@ class OneBroker:
         folder: Path,
         racks: tuple[str, ...] = ("",),
         verifier: TransactionVerifier | None = None,
+        kafka_ports: Mapping[int, int] | None = None,
         **config: Any,
     ) -> None:
         """Each further rack adds one registered broker, which does nothing. `verifier` answers in place of the
-        coordinator of transactions."""
+        coordinator of transactions. `kafka_ports` are the ports that brokers advertise, by their ids."""
         self.cluster = MetadataCluster()
         self.cluster.become_controller()
         for number, rack in enumerate(racks, start=1):
-            self.cluster.register(number, rack=rack)
+            if kafka_ports is None:
+                self.cluster.register(number, rack=rack)
+            else:  # nothing listens at gRPC port 1, so a follower reaches no other process
+                self.cluster.register(number, rack=rack, port=1, kafka_port=kafka_ports[number])
             self.cluster.unfence(number)
         self._seen = MetadataImage.empty()
         self.failures: list[Exception] = []  # violated invariants

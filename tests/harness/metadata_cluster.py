@@ -126,6 +126,7 @@ class MetadataCluster:
         rack: str = "",
         cluster_id: str = "",
         port: int = 9192,
+        kafka_port: int | None = None,
         transaction_version: int = TRANSACTION_VERSION,
         metadata_version: int = METADATA_VERSION,
         listeners: Mapping[str, int] | None = None,
@@ -143,7 +144,7 @@ class MetadataCluster:
                 cluster_id=cluster_id,
                 endpoints=[
                     metadata_pb2.Endpoint(name="GRPC", host="localhost", port=port),
-                    metadata_pb2.Endpoint(name="KAFKA", host="localhost", port=port - 100),
+                    metadata_pb2.Endpoint(name="KAFKA", host="localhost", port=kafka_port or port - 100),
                     *(
                         metadata_pb2.Endpoint(name=name, host="localhost", port=number)
                         for name, number in (listeners or {}).items()

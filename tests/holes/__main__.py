@@ -1,5 +1,6 @@
 """`python -m holes [WORD ...]`: opens the holes whose tests have one of these words in their names, or all of them.
 
+A special case for a client library that is switched off counts as a hole; the word `client-case` selects all of these.
 The exit code is 1 if a test has not noticed its hole. A test that cannot start, or hangs, has not noticed it.
 """
 
@@ -15,6 +16,7 @@ from typing import Final
 from xml.etree import ElementTree
 
 from holes.catalog import HOLES, Hole
+from holes.client_cases import CLIENT_HOLES
 
 ROOT: Final = Path(__file__).parents[2]
 _PACKAGE: Final = ("broker", "client", "cluster", "controller", "deploy", "proto")
@@ -22,17 +24,19 @@ _MISTAKES_OF_THE_CATALOG: Final = ("NameError", "SyntaxError", "ImportError")
 
 
 def main(words: list[str]) -> int:
-    holes = [hole for hole in HOLES if not words or any(word in hole.test for word in words)]
+    named = {f"{hole.test} ({number})": hole for number, hole in enumerate(HOLES, start=1)}
+    named |= {f"{hole.test} (client-case {name})": hole for name, hole in CLIENT_HOLES.items()}
+    holes = {name: hole for name, hole in named.items() if not words or any(word in name for word in words)}
     noticed = 0
     with tempfile.TemporaryDirectory(prefix="klamm-holes-") as folder:
         package = Path(folder) / "klamm"
         for name in _PACKAGE:
             shutil.copytree(ROOT / name, package / name)
         shutil.copy2(ROOT / "__init__.py", package)
-        for hole in holes:
+        for name, hole in holes.items():
             failure = failure_with(hole, package)
             noticed += failure is not None
-            print(f"{hole.test}\n    {failure or 'HAS NOT NOTICED THE HOLE'}", flush=True)
+            print(f"{name}\n    {failure or 'HAS NOT NOTICED THE HOLE'}", flush=True)
     print(f"{noticed} of {len(holes)} holes were noticed")
     return int(noticed < len(holes))
 

@@ -228,6 +228,7 @@ class Rebalance:
         name = self.members.select_protocol() if len(self.members) else None
         for member in self.members:
             if member.join_ticket is not None:
+                # client case: join-of-replaced-group
                 result = JoinResult(
                     ErrorCode.NONE, member.member_id, self.generation_id, self.protocol_type, protocol_name=name
                 )

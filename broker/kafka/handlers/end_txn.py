@@ -57,8 +57,10 @@ def _must_ask_for_its_epoch(abort: Any, result: ProducerResult, context: Request
     if context.api_version >= _EPOCH_BUMP_VERSION or context.library is not ClientLibrary.LIBRDKAFKA:
         return False
     if result.error is ErrorCode.INVALID_TXN_STATE:
+        # client case: abort-without-partitions
         return bool(context.begun.transactional_id == abort.transactional_id)
     # The response has no epoch, so the client would go on with the one from before the time-out.
+    # client case: abort-after-time-out
     return not result.error and (result.producer_id, result.producer_epoch) != (abort.producer_id, abort.producer_epoch)
 
 

@@ -77,6 +77,7 @@ async def _find(key: str, key_type: int, context: RequestContext) -> _Coordinato
         return _Coordinator(ErrorCode.INVALID_REQUEST, message)
     find = context.groups.find if key_type == _GROUP else context.transactions.find
     found = await find(key)
+    # client case: wait-for-new-coordinator
     while not isinstance(found, ErrorCode) and await context.broker.lost_leaders.wait_for_successor(found):
         found = await find(key)
     if isinstance(found, ErrorCode):

@@ -44,6 +44,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     asked = request.topics
     if asked:
         await wait_for_failure_detection(context)
+        # client case: wait-for-new-leader
         while (leader := _lost_leader(asked, context)) is not None:
             await context.broker.lost_leaders.wait_for_successor(leader)
     if asked is None or (not asked and context.api_version == 0):
@@ -144,6 +145,7 @@ def _encoded_topics(request: Any, context: RequestContext, image: MetadataImage)
 def _without_topics(request: Any, context: RequestContext, image: MetadataImage) -> Any:
     schema = context.schema
     alive = _brokers_to_ask(context, image)
+    # client case: crashed-broker-listed
     listed = dict(sorted({**_just_crashed(context, image), **alive}.items())) if request.topics else alive
     asked = get(request, "include_cluster_authorized_operations", False)
     return make(
@@ -183,4 +185,5 @@ def _brokers_to_ask(context: RequestContext, image: MetadataImage) -> dict[Broke
     alive = alive_brokers(image, context.listener)
     broker_id = context.broker.broker_id
     endpoint = endpoint_of(image.brokers.get(broker_id), context.listener)
+    # client case: all-brokers-fenced
     return alive if alive or endpoint is None else {broker_id: endpoint}

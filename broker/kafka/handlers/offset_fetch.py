@@ -113,6 +113,7 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
             member_epoch=get(asked, "member_epoch", NONE_ID),
         )
     )
+    # client case: offset-fetch-reconnect
     if result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA:
         raise ReconnectError(f"librdkafka is to ask another coordinator for offsets: {result.error.name}")
     return _Fetched(result, names)

@@ -69,5 +69,6 @@ def with_times(
     if config.log_append_time or (header.max_timestamp == newest and not header.attributes & LOG_APPEND_TIME_FLAG):
         return records, header
     changed = records if isinstance(records, memoryview) and not records.readonly else bytearray(records)
+    # client case: max-timestamp
     set_create_time(changed, newest)
     return changed, parse_header(changed)

@@ -80,6 +80,7 @@ class ScramExchange:
             raise LoginError("the last message is not valid")
         # Without this, an old proof could be sent again (CVE-2024-56128). librdkafka before 2.6.1 puts its own part in
         # front once more. So only the end counts, as in Apache Kafka: it has the fresh part of this server.
+        # client case: scram-nonce
         if not found["nonce"].endswith(nonce):
             raise LoginError("the last message has another nonce than the first")
         if found["header"] != base64.b64encode(header.encode()).decode():

@@ -10,6 +10,7 @@ PUSH_INTERVAL_MS: Final = 300_000
 TELEMETRY_BYTES_MAX: Final = 1024 * 1024
 COMPRESSION_TYPES: Final = (4, 3, 1, 2)
 """Accepted compression types, best first: zstd, lz4, gzip, snappy. Uncompressed metrics (0) are always accepted."""
+# client case: telemetry-subscription-id
 SUBSCRIPTION_ID: Final = 0
 """The id of every client's empty subscription. With any other id, librdkafka prints a line for each new client."""
 

@@ -27,6 +27,7 @@ def known_error(error: ErrorCode, context: RequestContext, fenced_since: int) ->
     PRODUCER_FENCED is INVALID_PRODUCER_EPOCH in versions of an API before `fenced_since` (KIP-588). For
     INVALID_PRODUCER_ID_MAPPING see `client_library.py`.
     """
+    # client case: fenced-after-time-out
     if error is ErrorCode.INVALID_PRODUCER_ID_MAPPING and context.library is ClientLibrary.GIVES_UP:
         error = ErrorCode.PRODUCER_FENCED
     if error is ErrorCode.PRODUCER_FENCED and context.api_version < fenced_since:
@@ -36,6 +37,7 @@ def known_error(error: ErrorCode, context: RequestContext, fenced_since: int) ->
 
 def must_be_explained(outcomes: Sequence[ProduceOutcome], context: RequestContext) -> bool:
     """True if the client would give up for good, perhaps only because its transaction took too long."""
+    # client case: late-record
     return context.library is ClientLibrary.LIBRDKAFKA and any(outcome.error is _OUTDATED for outcome in outcomes)
 
 
