@@ -107,7 +107,7 @@ def test_rule_21_nothing_is_answered_before_the_replicas_have_it() -> None:
     run(scenario)
 
 
-def test_a_request_that_waits_is_told_when_the_leadership_ends() -> None:
+def test_a_waiting_request_is_refused_when_the_leadership_ends() -> None:
     async def scenario(counters: Counters) -> None:
         counters.log.auto = False
         added = asyncio.create_task(counters.coordinator.add("a", 2))

@@ -99,7 +99,7 @@ def test_a_group_and_its_offsets_are_there_after_a_failover() -> None:
     run(scenario)
 
 
-def test_whoever_waits_is_told_at_once_when_the_leadership_is_lost() -> None:
+def test_waiting_requests_are_refused_at_once_when_the_leadership_is_lost() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, log = under_test.coordinator, under_test.log
         joined = await coordinator.join(join_request("g"))
@@ -464,7 +464,7 @@ def test_empty_groups_change_their_type_and_keep_their_offsets() -> None:
 
 
 @pytest.mark.parametrize(("epoch", "error"), [(-3, "MemberEpoch is invalid."), (-2, "InstanceId can't be null.")])
-def test_a_heartbeat_that_cannot_be_right_is_told_so_also_where_there_is_no_group(epoch: int, error: str) -> None:
+def test_an_invalid_heartbeat_is_refused_also_where_there_is_no_group(epoch: int, error: str) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         result = await under_test.coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", epoch))
         assert (result.error, result.message) == (ErrorCode.INVALID_REQUEST, error)
@@ -548,7 +548,7 @@ def test_their_topic_has_three_replicas_whatever_others_get_by_default(brokers: 
     assert [topic.replication_factor for command in commands for topic in command.create_topics.topics] == [factor]
 
 
-def test_rule_21_a_heartbeat_is_not_told_of_what_only_an_append_of_unknown_outcome_has() -> None:
+def test_rule_21_no_heartbeat_response_rests_on_an_append_of_unknown_outcome() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         log, coordinator = under_test.log, under_test.coordinator
         log.auto = False

@@ -210,7 +210,7 @@ def test_who_only_sends_heartbeats_is_removed_after_its_rebalance_time_out(joins
     run(scenario)
 
 
-def test_clients_that_wait_in_the_classic_group_are_told_to_join_the_new_one() -> None:
+def test_clients_that_wait_in_the_classic_group_must_join_the_new_one() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         (first,) = await started(under_test, ClassicClient)
         assert first.task is not None

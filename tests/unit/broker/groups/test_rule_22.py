@@ -19,7 +19,7 @@ def completing(shell: Shell) -> list[JoinResult]:
     return [call.response for call in calls]
 
 
-def test_rule_22_nobody_is_told_of_an_assignment_before_it_is_committed() -> None:
+def test_rule_22_no_member_gets_an_assignment_before_it_is_committed() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     early = shell.sync(sync(follower))
@@ -68,7 +68,7 @@ def test_rule_22_a_stale_leaders_assignment_is_refused() -> None:
     assert not shell.waiting
 
 
-def test_rule_22_an_assignment_that_is_committed_too_late_is_told_to_nobody() -> None:
+def test_rule_22_no_member_gets_an_assignment_that_is_committed_too_late() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     late = shell.sync(sync(leader, {leader.member_id: b"old", follower.member_id: b"old"}))

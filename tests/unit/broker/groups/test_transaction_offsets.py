@@ -353,7 +353,7 @@ def test_t34_nothing_is_written_if_the_transaction_ends_while_its_coordinator_is
     run(scenario)
 
 
-def test_a_commit_that_asks_the_coordinator_of_its_transaction_is_told_when_the_leadership_ends() -> None:
+def test_a_commit_that_waits_for_verification_is_refused_when_the_leadership_ends() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         async def never(*_: Any) -> ErrorCode:
             await asyncio.Event().wait()

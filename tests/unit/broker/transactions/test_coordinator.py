@@ -181,7 +181,7 @@ def run(
     run_virtual(main)
 
 
-def test_a_transaction_is_committed_and_its_partitions_are_told() -> None:
+def test_a_transaction_is_committed_and_its_partitions_get_markers() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
         result = await broker.coordinator.end(end(producer))
@@ -195,7 +195,7 @@ def test_a_transaction_is_committed_and_its_partitions_are_told() -> None:
     run(scenario)
 
 
-def test_the_leaders_of_partitions_are_told_what_a_client_of_protocol_1_has_added() -> None:
+def test_leaders_are_notified_of_the_partitions_that_a_client_of_protocol_1_has_added() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
         ((first, partitions),) = broker.markers.added
@@ -270,7 +270,7 @@ def test_t27_leaderships_that_end_while_they_load_leave_the_state_of_the_last_on
     run(scenario)
 
 
-def test_t4_t24_a_deposed_coordinator_that_has_not_heard_of_it_answers_nothing_from_memory() -> None:
+def test_t4_t24_a_deposed_coordinator_with_stale_metadata_answers_nothing_from_memory() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
         result = await broker.coordinator.end(end(producer))
@@ -449,7 +449,7 @@ def test_the_offsets_of_a_group_belong_to_the_transaction() -> None:
     run(scenario)
 
 
-def test_leaders_are_told_which_partitions_belong_to_a_transaction() -> None:
+def test_the_coordinator_verifies_which_partitions_belong_to_a_transaction() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
 

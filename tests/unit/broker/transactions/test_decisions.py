@@ -117,7 +117,7 @@ def test_t5_t7_ends_with_protocol_1(state: str, commits: bool, epoch: int, expec
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
-def test_an_unknown_id_and_an_unknown_producer_are_told_so(protocol: int) -> None:
+def test_an_unknown_id_and_an_unknown_producer_are_refused(protocol: int) -> None:
     context, unknown = TransactionalId().context, ErrorCode.INVALID_PRODUCER_ID_MAPPING
     request = EndTransactionRequest("t", ProducerId(99), ProducerEpoch(EPOCH), False, protocol)
     assert decide(request, None, context) == (None, ProducerResult(unknown))

@@ -183,7 +183,7 @@ def test_t6_it_never_gives_up_and_is_never_busy(error: ErrorCode) -> None:
     sending(test)
 
 
-def test_t6_a_partition_without_a_leader_is_waited_for_and_the_operator_is_told_once(
+def test_t6_a_partition_without_a_leader_is_waited_for_with_one_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def test(it: Sending) -> None:
@@ -247,7 +247,7 @@ def test_t14_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker
     sending(test)
 
 
-def test_t6_a_leader_that_has_not_heard_of_a_new_coordinator_gets_the_marker_again() -> None:
+def test_t6_a_leader_that_does_not_know_the_new_coordinator_gets_the_marker_again() -> None:
     async def test(it: Sending) -> None:
         it.seen, late = MetadataImage.empty(), it.seen
         it.send("t", it.partition("a", 0))
@@ -283,7 +283,7 @@ def test_t16_a_partition_is_left_out_only_if_its_topic_id_is_gone() -> None:
     sending(test)
 
 
-def test_a_fenced_coordinator_is_told_so_once_and_sends_nothing_more() -> None:
+def test_a_fenced_coordinator_gets_the_error_once_and_sends_nothing_more() -> None:
     async def test(it: Sending) -> None:
         it.leaders.on_marker = lambda _: ErrorCode.TRANSACTION_COORDINATOR_FENCED
         it.send("t", *(it.partition("a", each) for each in range(3)))
@@ -306,7 +306,7 @@ def test_a_partition_that_a_later_epoch_has_reached_is_settled() -> None:
     sending(test)
 
 
-def test_nobody_is_told_after_a_cancellation() -> None:
+def test_no_callback_runs_after_a_cancellation() -> None:
     async def test(it: Sending) -> None:
         it.send("at once", it.partition("a", 1)).cancel()
         under_way = it.send("under way", it.partition("a", 1))

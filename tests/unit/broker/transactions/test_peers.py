@@ -199,7 +199,7 @@ def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinat
     peers(test)
 
 
-def test_leaders_are_told_of_partitions_over_a_stream_that_is_open() -> None:
+def test_leaders_are_notified_of_partitions_over_a_stream_that_is_open() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         added, topic_id = AddedPartition(ProducerId(2**40), ProducerEpoch(4), LeaderEpoch(3), 2**41), uuid4()
         partitions = [TransactionPartition("a", 0, topic_id), TransactionPartition("b", 1)]

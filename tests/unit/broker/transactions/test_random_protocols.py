@@ -76,7 +76,7 @@ class Upgrading:
 @pytest.mark.slow
 @pytest.mark.parametrize("protocols", [(1,), (1, 2)])
 @pytest.mark.parametrize("seed", range(10))
-def test_t29_each_transaction_ends_as_its_producer_was_told(seed: int, protocols: tuple[int, ...]) -> None:
+def test_t29_each_transaction_ends_as_the_response_to_its_producer_said(seed: int, protocols: tuple[int, ...]) -> None:
     world = Upgrading(seed)
     producer = world.ask(InitProducerIdRequest(NAME, 10**9))
     assert isinstance(producer, ProducerResult)

@@ -153,7 +153,7 @@ def test_the_epoch_before_follows_from_a_record_of_kafka(
     assert found.former == former
 
 
-def test_newer_versions_are_told_from_damaged_ones() -> None:
+def test_newer_versions_are_distinguished_from_damaged_ones() -> None:
     value = bytearray(value_of(TransactionMetadata(ProducerId(5), ProducerEpoch(3), 60_000)))
     value[1] = 2
     assert parse_metadata(bytes(value)) is None

@@ -481,7 +481,7 @@ def test_the_last_to_leave_is_answered_when_it_is_committed() -> None:
     assert left.response.error is NONE
 
 
-def test_the_last_to_leave_is_told_when_it_could_not_be_written() -> None:
+def test_the_last_member_to_leave_gets_the_error_of_a_failed_write() -> None:
     shell = Shell()
     (only,) = stable(shell, 1)
     shell.refuse_next(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -510,7 +510,7 @@ def test_many_leave_at_once_each_by_its_own_name() -> None:
     assert shell.heartbeat(leader) is ErrorCode.REBALANCE_IN_PROGRESS
 
 
-def test_who_waits_to_join_is_told_when_an_administrator_takes_it_out() -> None:
+def test_a_waiting_join_ends_when_an_administrator_removes_its_member() -> None:
     shell = Shell()
     results = preparing(shell)
     waits = shell.join(join(results[0].member_id))
@@ -646,7 +646,7 @@ def test_offsets_of_an_empty_group_expire_from_when_it_became_empty() -> None:
 # --- lists, descriptions, the end ---------------------------------------------------------------------------------
 
 
-def test_what_is_told_of_a_group() -> None:
+def test_the_description_of_a_group() -> None:
     shell = Shell()
     assert shell.group.listed().protocol_type == ""
     assert shell.group.described().members == ()

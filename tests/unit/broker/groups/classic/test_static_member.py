@@ -245,7 +245,7 @@ def test_an_instance_whose_new_member_id_was_lost_with_the_coordinator_comes_bac
     assert shell.heartbeat(back, group_instance_id="i-1") is ErrorCode.FENCED_INSTANCE_ID
 
 
-def test_the_one_before_is_fenced_after_a_failover_once_the_instance_was_heard() -> None:
+def test_the_old_member_id_is_fenced_after_a_failover_once_the_instance_has_sent_a_request() -> None:
     shell = Shell()
     _, static = group_of_two(shell)
     back = come_back(shell, "i-1")

@@ -115,7 +115,7 @@ def test_the_answer_that_was_lost_is_given_again() -> None:
 
 
 @pytest.mark.parametrize("subscription", [{"subscribed_topic_names": ("t",)}, {"subscribed_topic_regex": "t"}])
-def test_who_says_all_of_itself_is_told_its_whole_assignment(subscription: dict[str, Any]) -> None:
+def test_a_full_heartbeat_gets_the_whole_assignment(subscription: dict[str, Any]) -> None:
     """A member sends all fields after a lost answer, which may have been the one with its assignment."""
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", **{"subscribed_topic_names": None, **subscription})
@@ -445,7 +445,7 @@ def _beat(group: ConsumerGroup, ticket: int, request: Any) -> list[Any]:
     return list(group.heartbeat(request, Ticket(ticket), 0))
 
 
-def test_rule_21_nobody_is_told_what_is_not_committed() -> None:
+def test_rule_21_no_response_shows_what_is_not_committed() -> None:
     group = GroupUnderTest(FakeTopics({"t": 1})).group
     [append] = _beat(group, 1, join_request("a", "t"))
     assert isinstance(append, Append)
@@ -458,7 +458,7 @@ def test_rule_21_nobody_is_told_what_is_not_committed() -> None:
     assert isinstance(reply, Reply)
 
 
-def test_a_write_that_fails_is_told_and_decided_again() -> None:
+def test_a_failed_write_is_reported_and_decided_again() -> None:
     group = GroupUnderTest(FakeTopics({"t": 1})).group
     [append] = _beat(group, 1, join_request("a", subscribed_topic_regex="t"))
     assert isinstance(append, Append)

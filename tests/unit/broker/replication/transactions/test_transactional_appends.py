@@ -380,7 +380,7 @@ def test_t14_a_late_marker_of_protocol_1_does_not_end_the_next_transaction() -> 
     simulated(test)
 
 
-def test_a_leader_that_was_told_does_not_ask() -> None:
+def test_a_notified_leader_does_not_ask() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         assert await cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=10) is ErrorCode.NONE
@@ -404,7 +404,7 @@ def test_a_leader_that_was_told_does_not_ask() -> None:
         pytest.param({"decision": 12, "producer": 8}, id="this leader has written no marker of the producer"),
     ],
 )
-def test_t9_t11_a_leader_that_may_have_been_told_late_asks(late: dict[str, int]) -> None:
+def test_t9_t11_a_leader_asks_if_the_notification_may_be_late(late: dict[str, int]) -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         assert await cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=10) is ErrorCode.NONE
@@ -417,7 +417,7 @@ def test_t9_t11_a_leader_that_may_have_been_told_late_asks(late: dict[str, int])
     simulated(test)
 
 
-def test_t11_a_marker_after_a_leader_was_told_keeps_the_batch_out() -> None:
+def test_t11_a_marker_after_the_notification_keeps_the_batch_out() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         assert await cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=10) is ErrorCode.NONE
