@@ -28,7 +28,7 @@ from ..proto.metadata_pb2 import MetadataBatch
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
 from .metadata_log import snapshot_batches
 from .raft.contract import RaftRole
-from .raft.membership import Observer
+from .raft.reconfiguration import Observer
 from .raft.voters import Voter
 from .session_driver import SessionDriver
 from .state_machine import MetadataStateMachine

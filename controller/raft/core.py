@@ -31,9 +31,9 @@ from .contract import (
     VoterChangeError,
 )
 from .hardening import HardenedRaft
-from .membership import Observer
 from .messages import CANDIDATE, LEADER, Applier
 from .quorum_folder import QuorumFolder
+from .reconfiguration import Observer
 from .snapshot_store import Snapshot, SnapshotStore
 from .transfer import Completion, LeadershipTransfer, Proposal, choose_transferee
 from .voters import Voter, VoterChange, VoterSet, is_majority, places

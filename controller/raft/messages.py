@@ -22,8 +22,8 @@ from ...proto.raft_pb2 import (
 from .codec import MalformedRaftMessageError, decode_append, decode_part, encode_response
 from .contract import NO_OP, Entry
 from .filter import Append, Deliver, covers_snapshot, filter_append
-from .membership import CANDIDATE, FOLLOWER, LEADER, RaftMembership
 from .pre_vote import log_is_current
+from .reconfiguration import CANDIDATE, FOLLOWER, LEADER, RaftReconfiguration
 from .snapshot_store import Snapshot, SnapshotAssembler
 from .voters import Voter
 
@@ -52,7 +52,7 @@ class Applier(Protocol):
         """This node is no longer the leader."""
 
 
-class RaftMessages(RaftMembership):
+class RaftMessages(RaftReconfiguration):
     """Incoming messages enter through `receive`; outgoing ones wait in `outbox`."""
 
     _poller: Any

@@ -40,9 +40,9 @@ from .contract import (
 from .core import RaftCore
 from .durable_files import DurableFiles
 from .hardening import HardenedRaft
-from .membership import Observer
 from .messages import Applier
 from .quorum_folder import QuorumFolder, readmit
+from .reconfiguration import Observer
 from .voters import Voter, VoterChange, VoterSet, places
 
 logger = logging.getLogger(__name__)

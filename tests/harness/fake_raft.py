@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from klamm.controller.decisions import decision_version
 from klamm.controller.raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole
-from klamm.controller.raft.membership import Observer
+from klamm.controller.raft.reconfiguration import Observer
 from klamm.controller.raft.voters import Voter, VoterChange
 from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.command_pb2 import Command

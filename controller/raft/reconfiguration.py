@@ -44,7 +44,7 @@ class Observer:
     is_learner: bool = False  # its disk was formatted for a controller that has a vote
 
 
-class RaftMembership:
+class RaftReconfiguration:
     """Attributes that begin with `_SyncObj` belong to the library."""
 
     _SyncObj__otherNodes: set[Any]
