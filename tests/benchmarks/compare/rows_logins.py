@@ -23,6 +23,9 @@ UNITS = {RATE: "logins/s", RATIO: "times", RATIO_ELSEWHERE: "times"}
 SETTINGS = {
     "listener.security.protocol.map": "GRPC:PLAINTEXT,KAFKA:SASL_PLAINTEXT",
     "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+    # All logins come from one address, at a fixed rate. A broker that falls behind must show as a low rate; with the
+    # default of 500 it would close the waiting connections, and the row would have no figures.
+    "max.connections.per.ip.before.login": str(LOGINS_PER_SECOND * (SECONDS + 2)),
 }
 
 
