@@ -90,10 +90,10 @@ async def _send(
     except KafkaError as error:
         world.ledger.failed(send, repr(error))  # the producer did not accept it
         return
-    future.add_done_callback(lambda done: _told(world, send, done, failures))
+    future.add_done_callback(lambda done: _record_outcome(world, send, done, failures))
 
 
-def _told(world: ClusterWorld, send: Send, done: asyncio.Future[Any], failures: list[BaseException]) -> None:
+def _record_outcome(world: ClusterWorld, send: Send, done: asyncio.Future[Any], failures: list[BaseException]) -> None:
     error = done.exception()
     if error is None:
         world.ledger.acked(send, done.result().partition, done.result().offset)

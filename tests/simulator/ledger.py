@@ -2,7 +2,7 @@
 
 Values are unique over the run. A send is `sent` before it leaves, and then `acked`, or `failed` if it certainly did not
 happen. A send that is neither may have happened. The same holds for the end of a transaction: it is `asked` for, and
-may then be `told`. Times are the loop's, in seconds.
+may then be `confirmed`. Times are the loop's, in seconds.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Transaction:
     offsets: dict[Place, int] = field(default_factory=dict)  # whose commit in this transaction was acked
     asked: bool | None = None  # True: the client asked for a commit, False: for an abort
     asked_s: float | None = None
-    told: bool | None = None  # True: the client was told that it is committed, False: that it is aborted
+    confirmed: bool | None = None  # True: the client was told that it is committed, False: that it is aborted
 
 
 class Poll(NamedTuple):

@@ -104,7 +104,7 @@ async def _transact(writer: Writer, producer: AsyncProducer) -> None:
             transaction.offsets[Place("t", 0)] = len(ledger.transactions)
         ledger.asks(transaction, commits=commits)
         await (producer.commit_transaction() if commits else producer.abort_transaction())
-        transaction.told = commits
+        transaction.confirmed = commits
     except ProducerFencedError:
         raise
     except KafkaError:
@@ -119,7 +119,7 @@ async def _abort(transaction: Transaction, producer: AsyncProducer) -> None:
         raise
     except KafkaError:
         return
-    transaction.told = is_aborted is False
+    transaction.confirmed = is_aborted is False
 
 
 async def kafka_transactional_producer(world: ClusterWorld, name: str, stop: asyncio.Event) -> None:
@@ -157,5 +157,5 @@ async def _kafka_transact(writer: Writer, producer: KafkaProducer) -> bool:
         await (producer.commit_transaction() if commits else producer.abort_transaction())
     except (ForeignError, IllegalOperation, AssertionError):  # an error has come in between
         return False
-    transaction.told = commits
+    transaction.confirmed = commits
     return True

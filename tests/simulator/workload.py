@@ -175,9 +175,9 @@ class Workload:
             future.add_callback(lambda done: ledger.acked(send, done.partition, done.offset))
         else:  # the other way to get the result, which takes a task per record
             waiting = asyncio.ensure_future(_outcome(future))
-            waiting.add_done_callback(lambda done: self._told(send, done))
+            waiting.add_done_callback(lambda done: self._record_outcome(send, done))
 
-    def _told(self, send: Send, done: asyncio.Future[Any]) -> None:
+    def _record_outcome(self, send: Send, done: asyncio.Future[Any]) -> None:
         result = done.result()
         if not isinstance(result, KafkaError):
             self.world.ledger.acked(send, result.partition, result.offset)

@@ -44,7 +44,7 @@ class TcpTransport(asyncio.Transport):
         self._read_bytes = 0  # since the last confirmation to the peer
         self._ended: str | None = None if end.open else FIN  # how the connection ends, after all received bytes
         self._eof = False  # after the received bytes, the peer sends no more
-        self._eof_told = False
+        self._eof_delivered = False
         self._eof_wanted = False
         self._read_all = False  # and the protocol knows
         self._paused = False
@@ -149,8 +149,8 @@ class TcpTransport(asyncio.Transport):
             if cut < len(segment):
                 self._end.send(segment[cut:])
         if not self._unsent:
-            if self._eof_wanted and not self._eof_told:
-                self._eof_told = True
+            if self._eof_wanted and not self._eof_delivered:
+                self._eof_delivered = True
                 self._end.send(None)
             if self._closing and not self._lost:
                 self._lost = True
@@ -176,7 +176,7 @@ class TcpTransport(asyncio.Transport):
         try:
             getattr(self._protocol, what)()
         except Exception as error:  # noqa: BLE001 - as asyncio does: it reports the error and continues
-            self._complain(f"protocol.{what}() failed", error)
+            self._report_error(f"protocol.{what}() failed", error)
 
     # --- receiving -------------------------------------------------------------------------------------------
 
@@ -216,7 +216,7 @@ class TcpTransport(asyncio.Transport):
             try:
                 self._give()
             except Exception as error:  # noqa: BLE001 - as asyncio does: the protocol is broken, the connection ends
-                self._complain("Fatal error: protocol failed to take what was received", error)
+                self._report_error("Fatal error: protocol failed to take what was received", error)
                 self._give_up(error)
             self._read_soon()
         elif self._ended is not None and self._ended != FIN:
@@ -267,7 +267,7 @@ class TcpTransport(asyncio.Transport):
         finally:
             self._end.close(RESET if self._received else reason)
 
-    def _complain(self, message: str, error: Exception) -> None:
+    def _report_error(self, message: str, error: Exception) -> None:
         self._loop.call_exception_handler(
             {"message": message, "exception": error, "transport": self, "protocol": self._protocol}
         )

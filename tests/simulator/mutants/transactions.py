@@ -267,7 +267,7 @@ MUTANTS: Final = (
         rewrite(OpenTransactions, "end", ("ended.append((marker_offset, first_offset))", "pass")),
     ),
     _mutant(
-        "readers_not_told_of_aborts",
+        "fetch_omits_aborted_transactions",
         "A fetch under read_committed does not name the aborted transactions.",
         "KIP-98: consumers cannot tell their records from committed ones.",
         ("T18", "T3"),

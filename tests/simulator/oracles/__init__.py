@@ -28,7 +28,6 @@ from simulator.oracles.breach import Breach, Findings
 from simulator.oracles.commit_oracle import CommitOracle
 from simulator.oracles.compaction_oracle import CompactionOracle, Context
 from simulator.oracles.departure_oracle import DepartureOracle
-from simulator.oracles.door_oracle import DoorOracle
 from simulator.oracles.group_oracle import GroupOracle
 from simulator.oracles.listening import listen
 from simulator.oracles.liveness import what_is_missing
@@ -40,6 +39,7 @@ from simulator.oracles.quorum_oracle import QuorumOracle
 from simulator.oracles.raft_oracle import RaftOracle
 from simulator.oracles.replica_logs import ReplicaLog, ReplicaLogs
 from simulator.oracles.replica_oracle import ReplicaOracle
+from simulator.oracles.response_oracle import ResponseOracle
 from simulator.oracles.sight import (
     LOG_DIR,
     acts_on,
@@ -86,7 +86,7 @@ class Oracles:
         )
         self.raft = RaftOracle(report)
         self.quorum = QuorumOracle(report, len(world.controllers))
-        self.doors = DoorOracle(report)
+        self.responses = ResponseOracle(report)
         self.groups = GroupOracle(report)
         self.promises = PromiseOracle(report)
         self.replicas = ReplicaOracle(self.logs, report)
@@ -315,7 +315,7 @@ class Oracles:
                 if topic_id is None:
                     continue
                 partition = TopicIdPartition(topic_id, send.place.partition)
-                # An ack may have been on its way when the records were given up. `_Doors` has checked it at the broker.
+                # An ack may have been under way when the records were given up. `_Responses` checked it at the broker.
                 given_up_s = self.commits.of(partition).promised_since_s
                 was_on_its_way = send.sent_s <= given_up_s and send.acked_s <= given_up_s + _LATE_S
                 if self._is_promised(partition, send.acked_s) and not was_on_its_way:

@@ -36,15 +36,15 @@ class FreshnessOracle:
         response = await fetch(coordinator, request)
         if response.error is not ErrorCode.NONE or topic is None or shard is None:
             return response
-        told = {
+        fetched_offsets = {
             TopicPartition(each.topic, each.partition): None if each.offset is None else int(each.offset)
             for each in response.offsets
             if each.error is ErrorCode.NONE
         }
-        oracles.groups.told(
+        oracles.groups.offsets_fetched(
             f"broker {current_node_id()}",
             request.group_id,
-            told,
+            fetched_offsets,
             asked_s=asked_s,
             since_s=oracles.commits.of(topic.partitions[shard].topic_id_partition).promised_since_s,
             may_expire=oracles.clocks_are_far_off(),

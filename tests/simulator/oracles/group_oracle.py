@@ -80,7 +80,7 @@ class GroupOracle:
                     f"{acked.acked_s:.3f} s",
                 )
 
-    def told(
+    def offsets_fetched(
         self,
         where: str,
         group: str,

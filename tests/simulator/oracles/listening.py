@@ -27,11 +27,11 @@ from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches, parse_header
-from simulator.oracles.door_oracle import Served
 from simulator.oracles.freshness_oracle import FreshnessOracle
 from simulator.oracles.group_oracle import CommitTry
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.replica_logs import Batch, batches_in
+from simulator.oracles.response_oracle import Served
 from simulator.oracles.sight import acts_on, batches_on_disk, current_node_id, leader_view, serving_server
 from simulator.oracles.transactions.cluster import ClusterTransactions
 from simulator.worlds.cluster import BrokerNode, Node
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 def listen(oracles: Oracles) -> Hooks:
     """Installs all hooks. They stay until the caller closes them."""
     hooks = Hooks()
-    for ears in (_Nodes, _Controllers, _Logs, _Replicas, _Doors, _Groups, FreshnessOracle):
+    for ears in (_Nodes, _Controllers, _Logs, _Replicas, _Responses, _Groups, FreshnessOracle):
         ears(oracles, hooks)
     oracles.transactions = ClusterTransactions(oracles, hooks)
     return hooks
@@ -279,7 +279,7 @@ class _Replicas:
                 self._oracles.commits.high_watermark(view)
 
 
-class _Doors:
+class _Responses:
     """Reports produce and fetch requests."""
 
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
@@ -290,14 +290,14 @@ class _Doors:
 
     async def _next_id(self, next_id: Callable[..., Any], ids: ProducerIds) -> ProducerId:
         producer_id: ProducerId = await next_id(ids)
-        self._oracles.doors.gave_producer_id(current_node_id(), producer_id)
+        self._oracles.responses.gave_producer_id(current_node_id(), producer_id)
         return producer_id
 
     def _serves(self, broker_id: int) -> None:
         node = self._oracles.world.brokers[broker_id]
         server = serving_server(node)
         if server is not None:
-            self._oracles.doors.served(broker_id, self._oracles.first_epoch(node), acts_on(node))
+            self._oracles.responses.served(broker_id, self._oracles.first_epoch(node), acts_on(node))
 
     def _appended(
         self, outcomes: Any, appender: Appender, requests: Any, acks: int, timeout_ms: int, *_: Any, **__: Any
@@ -309,7 +309,7 @@ class _Doors:
             if known is not None and known[index].error is not ErrorCode.NONE:
                 continue
             if known is not None and partition is not None:
-                self._oracles.doors.epochs(
+                self._oracles.responses.epochs(
                     broker_id, str(partition), "produce", request.current_leader_epoch, partition.leader_epoch
                 )
         self._serves(broker_id)
@@ -343,7 +343,7 @@ class _Doors:
             if outcome.error is not ErrorCode.NONE or partition is None:
                 continue
             end = max((header.next_offset for _, header in batches(outcome.records)), default=-1)
-            self._oracles.doors.read(
+            self._oracles.responses.read(
                 Served(
                     broker_id=broker_id,
                     name=str(partition),
@@ -352,7 +352,7 @@ class _Doors:
                     records_end=end,
                     high_watermark=partition.high_watermark,
                     last_stable_offset=outcome.last_stable_offset,
-                    told_high_watermark=outcome.high_watermark,
+                    reported_high_watermark=outcome.high_watermark,
                 )
             )
             self._serves(broker_id)

@@ -90,7 +90,7 @@ class PromiseOracle:
             newest[key] = max(offset + 1, newest.get(key, -1))
         # What a client was told to be committed must be there, even if the log said that it was aborted.
         committed = {
-            *((send.offset, send.key, send.value) for send in sends if send.transaction and send.transaction.told),
+            *((send.offset, send.key, send.value) for send in sends if send.transaction and send.transaction.confirmed),
             *((poll.offset, poll.key, poll.value) for poll in polls if poll.read_committed),
         }
         log = log._replace(undone=frozenset(each for each in log.undone if each not in committed))

@@ -39,12 +39,12 @@ class Combined(Node):
         node = CombinedNode(CombinedConfig.parse(_config(self.number)), disks=disks)
         await node.start_or_stop()
         self.serving = True
-        told = asyncio.create_task(stop.wait())
-        told.add_done_callback(lambda _: node.request_stop())
+        stopping = asyncio.create_task(stop.wait())
+        stopping.add_done_callback(lambda _: node.request_stop())
         try:
             await node.wait_for_stop()
         except OSError:
-            told.cancel()
+            stopping.cancel()
         await node.stop()
         self.failure = node.failure
 

@@ -24,6 +24,6 @@ def test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_cra
     if group.consumers:
         assert group.test.group.state is GroupState.STABLE
         assert set(owned) == everything
-        assert {consumer.told == consumer.owned for consumer in group.consumers} == {True}
+        assert {consumer.assigned == consumer.owned for consumer in group.consumers} == {True}
     else:
         assert group.test.group.state is GroupState.EMPTY

@@ -17,7 +17,7 @@ SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "40"))) if ONE_SEED is None else
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rule_23_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved(seed: int) -> None:
     world = play(seed)
-    assert any(transaction.told for transaction in world.ledger.transactions)
+    assert any(transaction.confirmed for transaction in world.ledger.transactions)
 
 
 @pytest.mark.parametrize("seed", SEEDS[:8])

@@ -184,17 +184,17 @@ class BrokerNode(Node):
     async def _run(self, stop: asyncio.Event) -> None:
         server = self.server = BrokerServer(self.world.broker_config(self.broker_id), file_system=self.disk)
         start = asyncio.create_task(server.start())
-        told = asyncio.create_task(stop.wait())
+        stopping = asyncio.create_task(stop.wait())
         failed = asyncio.create_task(server.wait_for_stop())
-        await asyncio.wait({start, told, failed}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({start, stopping, failed}, return_when=asyncio.FIRST_COMPLETED)
         if start.done() and start.exception() is None:
             self.serving = True
-            await asyncio.wait({told, failed}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({stopping, failed}, return_when=asyncio.FIRST_COMPLETED)
         elif not start.done():
             start.cancel()
             await asyncio.wait({start})
         self.serving = False
-        told.cancel()
+        stopping.cancel()
         if not failed.done():
             failed.cancel()
         await server.stop()

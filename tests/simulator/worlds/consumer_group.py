@@ -36,7 +36,7 @@ class Consumer:
     connection_id: int = 0
     epoch: int = 0
     owned: frozenset[TopicPartition] = frozenset()
-    told: frozenset[TopicPartition] = frozenset()  # its assignment; it revokes partitions first, then adds others
+    assigned: frozenset[TopicPartition] = frozenset()  # its assignment; it revokes partitions first, then adds others
     says_all: bool = True  # in the next heartbeat: after a start and after each error
     reported: frozenset[TopicPartition] | None = None  # as of the last heartbeat that was answered
     asked: tuple[int, ConsumerGroupHeartbeatRequest] | None = None  # the request that it waits for
@@ -63,7 +63,13 @@ class Consumer:
 
     def take(self, request: ConsumerGroupHeartbeatRequest, response: ConsumerGroupHeartbeatResult) -> None:
         if response.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND):
-            self.epoch, self.says_all, self.owned, self.told, self.reported = 0, True, frozenset(), frozenset(), None
+            self.epoch, self.says_all, self.owned, self.assigned, self.reported = (
+                0,
+                True,
+                frozenset(),
+                frozenset(),
+                None,
+            )
             return
         if response.error is not ErrorCode.NONE:
             self.says_all = True
@@ -76,7 +82,7 @@ class Consumer:
                 (one, number) for one, all_ in request.owned_partitions.items() for number in all_
             )
         if response.assignment is not None:
-            self.told = frozenset((one, number) for one, all_ in response.assignment.items() for number in all_)
+            self.assigned = frozenset((one, number) for one, all_ in response.assignment.items() for number in all_)
 
     def work(self) -> None:
         """One step of the reconciliation: partitions are revoked first, in the application's callback.
@@ -85,10 +91,10 @@ class Consumer:
         that the member reported as not owned (KIP-848).
         """
         reported_in_vain = self.says_all or (self.asked is not None and self.asked[1].owned_partitions is not None)
-        if self.owned - self.told:
-            self.owned &= self.told
+        if self.owned - self.assigned:
+            self.owned &= self.assigned
         elif not reported_in_vain:
-            self.owned = self.told
+            self.owned = self.assigned
 
 
 @dataclass
@@ -226,7 +232,7 @@ class ConsumerGroupWorld:
         elif draw < 0.045 and self.consumers:
             consumer = self.random.choice(self.consumers)
             consumer.leaving = -1 if consumer.instance_id is None else self.random.choice((-1, -2))
-            consumer.owned = consumer.told = frozenset()  # it gives up everything before it reports that
+            consumer.owned = consumer.assigned = frozenset()  # it gives up everything before it reports that
         elif draw < 0.05 and self.consumers:
             self.random.choice(self.consumers).paused_until_ms = self.now_ms + SESSION_MS + 1_000
         elif draw < 0.06:

@@ -407,7 +407,7 @@ class History:
         partition = broker.running
         if partition is None:
             return
-        has_news = broker.active_brokers != self._active
+        has_changed = broker.active_brokers != self._active
         broker.active_brokers.clear()
         broker.active_brokers.update(self._active)
         if self._image.leader == broker.broker_id:
@@ -421,7 +421,7 @@ class History:
                 self._change(isr=self._isr_without(broker), lost=lost, new_leader_epoch=True)
             else:
                 partition.resume()
-        if has_news and partition.leader is not None:
+        if has_changed and partition.leader is not None:
             partition.leader.carry_out(partition.leader.state.brokers_changed(self.clock.monotonic_ms()))
 
     def _response(self, broker: Broker) -> bool:

@@ -26,7 +26,7 @@ class _Pipe(Generic[T]):
         self._random = random
         self._under_way: deque[bytes] = deque()
         self._arrived: deque[bytes] = deque()
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._delivering = False
 
     def send(self, data: bytes) -> None:
@@ -43,18 +43,18 @@ class _Pipe(Generic[T]):
         self._delivering = False
         if self._stream.linked and self._under_way:
             self._arrived.append(self._under_way.popleft())
-            self._news.set()
+            self._wakeup.set()
         self.deliver()
 
     def wake(self) -> None:
-        self._news.set()
+        self._wakeup.set()
 
     async def receive(self) -> bytes | None:
         while not self._arrived:
             if self._stream.broken:
                 return None
-            self._news.clear()
-            await self._news.wait()
+            self._wakeup.clear()
+            await self._wakeup.wait()
         return self._arrived.popleft()
 
 

@@ -63,9 +63,9 @@ class SimulatedPeers:
 
         telling = asyncio.ensure_future(self._ask(broker_id, 1_000, tell, self._broker.world.late_markers))
         self._telling.add(telling)
-        telling.add_done_callback(self._told)
+        telling.add_done_callback(self._on_notified)
 
-    def _told(self, telling: asyncio.Future[bool]) -> None:
+    def _on_notified(self, telling: asyncio.Future[bool]) -> None:
         self._telling.discard(telling)
         if not telling.cancelled():
             telling.exception()  # it may be lost

@@ -117,7 +117,7 @@ class Copier:
         self._sequences.clear()
 
     def _tell(self, *, begins: bool) -> None:
-        self.world.told(self.transactional_id, *self._known, self._generation, begins=begins)
+        self.world.gave_producer_id(self.transactional_id, *self._known, self._generation, begins=begins)
 
     async def _copy(self) -> None:
         """One transaction."""
@@ -199,7 +199,7 @@ class Copier:
         response = await self._coordinator(lambda it: it.transactions.end(replace(request, connection=it.asked_over)))
         if response.error is not ErrorCode.NONE:
             raise Deposed(f"EndTxn: {response.error.name}")
-        transaction.told = commits
+        transaction.confirmed = commits
         self._joined.clear()
         if self.version == 1 and self._is_overdue():
             self._is_alone = False  # the coordinator has raised the epoch, which this protocol cannot tell

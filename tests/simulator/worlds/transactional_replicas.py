@@ -156,8 +156,8 @@ class TransactionalReplicas(ReplicaWorld):
         request = PartitionFetch(TOPIC, None, 0, None, Offset(offset), 1 << 20)
         fetch = Fetch([request], wait_ms, min_bytes, 1 << 20, read_committed, from_any_replica=True)
         outcomes = reader.read(fetch)
-        news = reader.wait_for_records(fetch, outcomes)
-        if news is not None:
-            await news
+        more_records = reader.wait_for_records(fetch, outcomes)
+        if more_records is not None:
+            await more_records
             outcomes = reader.read(fetch)
         return outcomes[0]

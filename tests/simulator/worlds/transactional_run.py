@@ -313,9 +313,9 @@ class TransactionRun(Run):
             request = PartitionFetch(TOPIC, None, number, None, offset, size)
             fetch = Fetch([request], 200, 1, 1 << 20, read_committed=True, from_any_replica=True)
             [outcome] = outcomes = manager.reader.read(fetch)
-            news = manager.reader.wait_for_records(fetch, outcomes)
-            if news is not None:
-                await news
+            more_records = manager.reader.wait_for_records(fetch, outcomes)
+            if more_records is not None:
+                await more_records
                 [outcome] = manager.reader.read(fetch)
             aborted, dropped = list(outcome.aborted_transactions or ()), set[int]()
             for position, header in batches(outcome.records):

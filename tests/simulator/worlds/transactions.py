@@ -89,7 +89,7 @@ class TransactionWorld(ReplicaWorld):
         self.unaware: BrokerId | None = None  # a leader that was replaced; it still sends clients to itself
         self._holders: dict[str, int] = {}  # how many processes have begun with a transactional id
         self._beginning: dict[str, set[int]] = {}  # those that have no answer yet, by transactional id
-        self._told: dict[tuple[str, int, int], int] = {}
+        self._epoch_holders: dict[tuple[str, int, int], int] = {}
         self._newest: dict[str, tuple[int, int]] = {}  # producer id and epoch of the last process that began
         self.hooks = Hooks()
         self.logs = TransactionLogOracle(self.report)
@@ -208,12 +208,14 @@ class TransactionWorld(ReplicaWorld):
     def holder(self, transactional_id: str) -> int:
         return self._holders[transactional_id]
 
-    def told(self, transactional_id: str, producer_id: int, epoch: int, holder: int, *, begins: bool) -> None:
+    def gave_producer_id(
+        self, transactional_id: str, producer_id: int, epoch: int, holder: int, *, begins: bool
+    ) -> None:
         """A client was given this producer id and epoch; `begins`: by InitProducerId."""
         who = f"{transactional_id} ({producer_id}, {epoch})"
         if not 0 <= epoch < self.epoch_max:
             self.report("T22", f"{who} was given to a client")
-        if self._told.setdefault((transactional_id, producer_id, epoch), holder) != holder:
+        if self._epoch_holders.setdefault((transactional_id, producer_id, epoch), holder) != holder:
             self.report("T21", f"{who} was given to two processes")
         if begins:
             self._newest[transactional_id] = producer_id, epoch

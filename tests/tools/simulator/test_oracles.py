@@ -1,7 +1,7 @@
 """The simulator's oracles themselves: for every rule a situation that breaks it, and a near one that does not.
 
-An oracle that cannot fail is worth nothing. Logs and commitments are here; metadata, quorum, doors, groups and clients
-are in test_simulator_oracles_of_nodes.py.
+An oracle that cannot fail is worth nothing. Logs and commitments are here; metadata, quorum, responses, groups and
+clients are in test_simulator_oracles_of_nodes.py.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The simulator's oracles of metadata, quorum, doors, groups, clients: each fails where it should, and only there."""
+"""The oracles of metadata, quorum, responses, groups, clients: each fails where it should, and only there."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from klamm.proto.identifiers import (
 )
 from simulator.ledger import Owned, Place, Poll, Send, Transaction
 from simulator.oracles.breach import Findings
-from simulator.oracles.door_oracle import DoorOracle, Served
 from simulator.oracles.group_oracle import GroupOracle
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.metadata_oracle import MetadataOracle
 from simulator.oracles.promise_oracle import PromiseOracle, Record, WholeLog
 from simulator.oracles.raft_oracle import Entry, RaftOracle, RaftView
+from simulator.oracles.response_oracle import ResponseOracle, Served
 
 TOPIC_ID = TopicId(int=7)
 NOTHING = Command().SerializeToString()
@@ -343,9 +343,9 @@ def test_rule_25_who_comes_back_has_what_was_on_its_disk() -> None:
     assert quorum.rules == [25]
 
 
-# --- doors ---------------------------------------------------------------------------------------------------
+# --- responses -----------------------------------------------------------------------------------------------
 
-SERVED = Served(1, "t-0", 3, 3, records_end=5, high_watermark=5, last_stable_offset=5, told_high_watermark=5)
+SERVED = Served(1, "t-0", 3, 3, records_end=5, high_watermark=5, last_stable_offset=5, reported_high_watermark=5)
 
 
 @pytest.mark.parametrize(
@@ -360,24 +360,24 @@ SERVED = Served(1, "t-0", 3, 3, records_end=5, high_watermark=5, last_stable_off
 )
 def test_rule_4_and_11_and_23_what_a_consumer_is_given(served: Served, rules: list[int]) -> None:
     findings = Findings()
-    DoorOracle(findings.report).read(served)
+    ResponseOracle(findings.report).read(served)
     assert [breach.rule for breach in findings.breaches] == rules
 
 
 @pytest.mark.parametrize(("acts_on", "rules"), [(12, []), (11, [20]), (-1, [20])])
 def test_rule_20_nothing_is_served_before_the_registration(acts_on: int, rules: list[int]) -> None:
     findings = Findings()
-    DoorOracle(findings.report).served(1, 11, acts_on)
+    ResponseOracle(findings.report).served(1, 11, acts_on)
     assert [breach.rule for breach in findings.breaches] == rules
 
 
 def test_rule_17_a_producer_id_is_given_once() -> None:
     findings = Findings()
-    doors = DoorOracle(findings.report)
+    oracle = ResponseOracle(findings.report)
     for broker_id, producer_id in ((1, 0), (1, 1), (2, 1000)):
-        doors.gave_producer_id(broker_id, producer_id)
+        oracle.gave_producer_id(broker_id, producer_id)
     assert not findings.breaches
-    doors.gave_producer_id(2, 1)
+    oracle.gave_producer_id(2, 1)
     assert [breach.rule for breach in findings.breaches] == [17]
 
 
@@ -467,7 +467,7 @@ def test_rule_22_a_group_whose_records_are_lost_counts_anew() -> None:
         ("commit", 3, False, [21]),
     ],
 )
-def test_rules_21_and_22_only_a_member_of_the_generation_is_heard(
+def test_rules_21_and_22_only_a_member_of_the_generation_is_accepted(
     what: str, asked: int, is_member: bool, rules: list[int]
 ) -> None:
     findings = Findings()
@@ -502,52 +502,52 @@ def log(*values: bytes | None, start: int = 0, broker_id: int = 1) -> WholeLog:
     return WholeLog(broker_id, start, start + len(values), found)
 
 
-def told(whole: WholeLog, *sends: Send, polls: tuple[Poll, ...] = (), compacted: bool = False) -> list[int]:
+def broken_rules(whole: WholeLog, *sends: Send, polls: tuple[Poll, ...] = (), compacted: bool = False) -> list[int]:
     findings = Findings()
     PromiseOracle(findings.report).partition("t-0", whole, sends, polls, compacted=compacted)
     return [breach.rule for breach in findings.breaches]
 
 
 def test_rule_3_what_was_acked_is_at_its_offset() -> None:
-    assert told(log(b"a", b"b"), send(b"a", 0), send(b"b", 1), send(b"c")) == []
-    assert told(log(b"a", b"b"), send(b"b", 0)) == [3]
-    assert told(log(b"a"), send(b"b", 1)) == [3]
-    assert told(log(b"b", start=1), send(b"a", 0)) == []  # retention took it
-    assert told(log(b"a"), send(b"b", 1, strong=False)) == []
+    assert broken_rules(log(b"a", b"b"), send(b"a", 0), send(b"b", 1), send(b"c")) == []
+    assert broken_rules(log(b"a", b"b"), send(b"b", 0)) == [3]
+    assert broken_rules(log(b"a"), send(b"b", 1)) == [3]
+    assert broken_rules(log(b"b", start=1), send(b"a", 0)) == []  # retention took it
+    assert broken_rules(log(b"a"), send(b"b", 1, strong=False)) == []
 
 
 def test_rule_3_what_was_acked_without_an_offset_is_somewhere() -> None:
     lost, there = send(b"a", -1), send(b"b", -1)
     for each in (lost, there):
         each.offset = None  # as the ledger writes it down
-    assert told(log(b"b", b"c"), there) == []
-    assert told(log(b"b", b"c"), lost) == [3]
-    assert told(log(b"b", start=1), lost) == []  # retention took it
-    assert told(log(None, b"b"), lost, compacted=True) == []
+    assert broken_rules(log(b"b", b"c"), there) == []
+    assert broken_rules(log(b"b", b"c"), lost) == [3]
+    assert broken_rules(log(b"b", start=1), lost) == []  # retention took it
+    assert broken_rules(log(None, b"b"), lost, compacted=True) == []
 
 
 def test_rule_3_what_was_read_is_at_its_offset() -> None:
     def poll(value: bytes) -> tuple[Poll]:
         return (Poll("c", PLACE, 0, 1, value, b"k", 1.0),)
 
-    assert told(log(b"a", b"b"), polls=poll(b"b")) == []
-    assert told(log(b"a", b"b"), polls=poll(b"c")) == [3]
-    assert told(log(b"a"), polls=poll(b"b")) == [3]
+    assert broken_rules(log(b"a", b"b"), polls=poll(b"b")) == []
+    assert broken_rules(log(b"a", b"b"), polls=poll(b"c")) == [3]
+    assert broken_rules(log(b"a"), polls=poll(b"b")) == [3]
 
 
 def test_rule_3_compaction_takes_what_has_a_successor_and_nothing_else() -> None:
-    assert told(log(None, b"b"), send(b"a", 0), compacted=True) == []
-    assert told(log(b"a", None), send(b"b", 1), compacted=True) == [3]
-    assert told(log(None, b"b"), send(b"a", 0)) == [3]
-    assert told(log(b"x", b"b"), send(b"a", 0), compacted=True) == [3]
+    assert broken_rules(log(None, b"b"), send(b"a", 0), compacted=True) == []
+    assert broken_rules(log(b"a", None), send(b"b", 1), compacted=True) == [3]
+    assert broken_rules(log(None, b"b"), send(b"a", 0)) == [3]
+    assert broken_rules(log(b"x", b"b"), send(b"a", 0), compacted=True) == [3]
 
 
 def test_rule_3_a_tombstone_may_go_with_what_it_deletes() -> None:
     acked = (send(b"a", 0), Send("p", PLACE, None, b"k", True, 1.0, 0, 2.0, 1))
-    assert told(log(None, None), *acked, compacted=True) == []
-    assert told(log(None, None), *acked) == [3, 3]
-    assert told(log(None, None, None), *acked, send(b"c", 2), compacted=True) == [3]  # this came after it
-    assert told(log(None, None), acked[0], compacted=True) == [3]
+    assert broken_rules(log(None, None), *acked, compacted=True) == []
+    assert broken_rules(log(None, None), *acked) == [3, 3]
+    assert broken_rules(log(None, None, None), *acked, send(b"c", 2), compacted=True) == [3]  # this came after it
+    assert broken_rules(log(None, None), acked[0], compacted=True) == [3]
 
 
 def test_rule_3_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> None:
@@ -559,29 +559,29 @@ def test_rule_3_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> N
     assert [breach.rule for breach in findings.breaches] == [3]
 
 
-def test_rule_3_compaction_takes_what_was_aborted_and_nothing_that_was_told_to_be_committed() -> None:
+def test_rule_3_compaction_takes_what_was_aborted_and_no_confirmed_commit() -> None:
     whole = log(None)._replace(undone=frozenset({(0, b"k", b"a")}))
     aborted, unanswered, committed = send(b"a", 0), send(b"a", 0), send(b"a", 0)
     for each, outcome in ((aborted, False), (unanswered, None), (committed, True)):
-        each.transaction = Transaction("id#1", "id", 1.0, told=outcome)
+        each.transaction = Transaction("id#1", "id", 1.0, confirmed=outcome)
     dirty = Poll("c", PLACE, 0, 0, b"a", b"k", 1.0)
-    assert told(whole, aborted, polls=(dirty,), compacted=True) == []
-    assert told(whole, unanswered, compacted=True) == []
-    assert told(whole, committed, compacted=True) == [3]
-    assert told(whole, polls=(dirty._replace(read_committed=True),), compacted=True) == [3]
-    assert told(whole, aborted) == [3]  # nothing compacts this log
-    assert told(whole, send(b"b", 0), compacted=True) == [3]  # another record that was at this offset
-    assert told(log(None), aborted, compacted=True) == [3]  # nobody saw that it was aborted
+    assert broken_rules(whole, aborted, polls=(dirty,), compacted=True) == []
+    assert broken_rules(whole, unanswered, compacted=True) == []
+    assert broken_rules(whole, committed, compacted=True) == [3]
+    assert broken_rules(whole, polls=(dirty._replace(read_committed=True),), compacted=True) == [3]
+    assert broken_rules(whole, aborted) == [3]  # nothing compacts this log
+    assert broken_rules(whole, send(b"b", 0), compacted=True) == [3]  # another record that was at this offset
+    assert broken_rules(log(None), aborted, compacted=True) == [3]  # nobody saw that it was aborted
 
 
 def test_rule_16_what_failed_for_sure_is_not_there() -> None:
-    assert told(log(b"a"), send(b"b", failed="the buffer is full")) == []
-    assert told(log(b"a", b"b"), send(b"b", failed="the buffer is full")) == [16]
+    assert broken_rules(log(b"a"), send(b"b", failed="the buffer is full")) == []
+    assert broken_rules(log(b"a", b"b"), send(b"b", failed="the buffer is full")) == [16]
 
 
 def test_rule_17_a_value_is_there_once() -> None:
-    assert told(log(b"a", b"b", b"b"), send(b"a", 0), send(b"b", 1, strong=False)) == []
-    assert told(log(b"a", b"b", b"b"), send(b"b")) == [17]
+    assert broken_rules(log(b"a", b"b", b"b"), send(b"a", 0), send(b"b", 1, strong=False)) == []
+    assert broken_rules(log(b"a", b"b", b"b"), send(b"b")) == [17]
 
 
 @pytest.mark.parametrize(
@@ -616,18 +616,18 @@ class Derived(Base):
 
 
 def test_hooks_hear_change_nothing_and_come_off() -> None:
-    heard: list[tuple[Any, ...]] = []
+    calls: list[tuple[Any, ...]] = []
     hooks = Hooks()
-    hooks.after(Derived, "triple", lambda result, _, number: heard.append((result, number)))
-    hooks.after(Derived, "double", lambda result, _, number: heard.append((result, number)))
+    hooks.after(Derived, "triple", lambda result, _, number: calls.append((result, number)))
+    hooks.after(Derived, "double", lambda result, _, number: calls.append((result, number)))
 
     def plus_one(original: Callable[..., int], *arguments: Any) -> int:
         return original(*arguments) + 1
 
     hooks.around(Derived, "double", plus_one)
     assert (Derived().triple(2), Derived().double(2), Base().double(2)) == (6, 5, 4)
-    assert heard == [(6, 2), (4, 2)]
+    assert calls == [(6, 2), (4, 2)]
     hooks.close()
     assert (Derived().triple(2), Derived().double(2)) == (6, 4)
     assert "double" not in vars(Derived)
-    assert len(heard) == 2
+    assert len(calls) == 2

@@ -97,15 +97,15 @@ def test_an_answer_and_its_metadata(run: Run) -> None:
 
     async def scenario(pair: Pair) -> None:
         call = unary_call(pair)
-        told: list[bool] = []
-        call.add_done_callback(lambda done: told.append(done.done()))
+        callbacks: list[bool] = []
+        call.add_done_callback(lambda done: callbacks.append(done.done()))
         assert await call == b"ask!"
         assert await call.code() is grpc.StatusCode.OK
         assert await call.details() == ""
         assert dict(await call.trailing_metadata()) == {"a": "b"}
         assert call.done() and not call.cancelled()
         assert not call.cancel()
-        await until(lambda: told == [True])
+        await until(lambda: callbacks == [True])
         assert await call == b"ask!"  # again
 
     run({"M": unary(handler)}, scenario)
@@ -186,8 +186,8 @@ def test_cancel(run: Run) -> None:
 
     async def scenario(pair: Pair) -> None:
         call = unary_call(pair)
-        told: list[bool] = []
-        call.add_done_callback(lambda done: told.append(done.cancelled()))
+        callbacks: list[bool] = []
+        call.add_done_callback(lambda done: callbacks.append(done.cancelled()))
         await until(lambda: notes.began == 1)
         assert call.cancel()
         assert not call.cancel()
@@ -196,7 +196,7 @@ def test_cancel(run: Run) -> None:
         assert call.done() and call.cancelled()
         assert await call.code() is grpc.StatusCode.CANCELLED
         assert await call.details() == "Locally cancelled by application!"
-        await until(lambda: (notes.cancelled, notes.done) == (1, 1) and told == [True])
+        await until(lambda: (notes.cancelled, notes.done) == (1, 1) and callbacks == [True])
 
     run({"M": unary(notes.wait_for_ever)}, scenario)
 

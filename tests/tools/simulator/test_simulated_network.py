@@ -13,13 +13,13 @@ def test_what_was_sent_on_a_stranded_connection_arrives_after_what_comes_on_the_
     loop = SimulatedLoop()
     loop.network = network = Network(loop, Random(1))
     client, server = Process("client", "10.0.2.1"), Process("server", "10.0.1.1")
-    heard: list[tuple[int, object, float]] = []
+    received: list[tuple[int, object, float]] = []
     ends: list[str] = []
 
     def accept(end: End) -> None:
         number = len(accepted)
         accepted.append(end)
-        end.on_message = lambda message: heard.append((number, message, round(loop.time() - began_s)))
+        end.on_message = lambda message: received.append((number, message, round(loop.time() - began_s)))
         end.on_close = lambda reason: ends.append(reason)
 
     async def talk() -> None:
@@ -45,5 +45,5 @@ def test_what_was_sent_on_a_stranded_connection_arrives_after_what_comes_on_the_
         loop.run_until_complete(talk())
     finally:
         loop.close()
-    assert heard == [(1, "at once", 2), (0, "held", 4)]
+    assert received == [(1, "at once", 2), (0, "held", 4)]
     assert ends == [f"near {RESET}", RESET]

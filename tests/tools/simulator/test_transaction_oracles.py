@@ -166,9 +166,9 @@ def test_t16_complete_without_all_markers_and_t30_an_id_forgotten_too_early() ->
 # --- outcomes ---------------------------------------------------------------------------------------------------
 
 
-def judged(*places: tuple[bytes, Fate], asked: bool | None, told: bool | None, acked: int = 2) -> list[str]:
+def judged(*places: tuple[bytes, Fate], asked: bool | None, confirmed: bool | None, acked: int = 2) -> list[str]:
     """The rules that a transaction with the values a and b breaks."""
-    transaction = Transaction("id#0", "id", began_s=0.0, asked=asked, told=told)
+    transaction = Transaction("id#0", "id", began_s=0.0, asked=asked, confirmed=confirmed)
     for index, name in enumerate((b"a", b"b")):
         send = Send("id", Place("t", 0), name, None, True, 0.0, acked_s=1.0 if index < acked else None)
         transaction.sends.append(send)
@@ -210,24 +210,24 @@ def test_t16_who_has_a_marker(
 def test_transactions_that_went_well() -> None:
     both = (b"a", Fate.COMMITTED), (b"b", Fate.COMMITTED)
     neither = (b"a", Fate.ABORTED), (b"b", Fate.ABORTED)
-    assert judged(*both, asked=True, told=True) == []
-    assert judged(*both, asked=True, told=None) == []
-    assert judged(*neither, asked=True, told=None) == []
-    assert judged(*neither, asked=False, told=False) == []
-    assert judged(asked=None, told=None, acked=0) == []
-    assert judged((b"a", Fate.ABORTED), asked=None, told=None, acked=1) == []
+    assert judged(*both, asked=True, confirmed=True) == []
+    assert judged(*both, asked=True, confirmed=None) == []
+    assert judged(*neither, asked=True, confirmed=None) == []
+    assert judged(*neither, asked=False, confirmed=False) == []
+    assert judged(asked=None, confirmed=None, acked=0) == []
+    assert judged((b"a", Fate.ABORTED), asked=None, confirmed=None, acked=1) == []
 
 
 def test_what_is_wrong_with_a_transaction() -> None:
     yes, no = Fate.COMMITTED, Fate.ABORTED
-    assert judged((b"a", yes), (b"b", no), asked=True, told=None) == ["T1"]
-    assert judged((b"a", yes), asked=True, told=None) == ["T1"]
-    assert judged((b"a", yes), (b"b", yes), asked=False, told=None) == ["T2"]
-    assert judged((b"a", yes), (b"b", yes), asked=None, told=None) == ["T2"]
-    assert judged((b"a", no), (b"b", no), asked=True, told=True) == ["T4"]
-    assert judged((b"a", yes), (b"b", yes), asked=True, told=False) == ["T5"]
-    assert judged((b"a", Fate.OPEN), (b"b", no), asked=False, told=False) == ["T9"]
-    assert judged((b"a", yes), (b"b", yes), (b"b", yes), asked=True, told=True) == ["T13"]
+    assert judged((b"a", yes), (b"b", no), asked=True, confirmed=None) == ["T1"]
+    assert judged((b"a", yes), asked=True, confirmed=None) == ["T1"]
+    assert judged((b"a", yes), (b"b", yes), asked=False, confirmed=None) == ["T2"]
+    assert judged((b"a", yes), (b"b", yes), asked=None, confirmed=None) == ["T2"]
+    assert judged((b"a", no), (b"b", no), asked=True, confirmed=True) == ["T4"]
+    assert judged((b"a", yes), (b"b", yes), asked=True, confirmed=False) == ["T5"]
+    assert judged((b"a", Fate.OPEN), (b"b", no), asked=False, confirmed=False) == ["T9"]
+    assert judged((b"a", yes), (b"b", yes), (b"b", yes), asked=True, confirmed=True) == ["T13"]
 
 
 def poll(offset: int, name: bytes, at_s: float = 5.0) -> Poll:

@@ -60,9 +60,9 @@ class OutcomeOracle:
         missing = sorted(value for value in acked if value not in committed)
         if committed and missing:
             self._report("T1", f"{name} is torn: {committed}, but not {missing[0]!r}, which is {found[missing[0]]}")
-        elif transaction.told is True and missing:
+        elif transaction.confirmed is True and missing:
             self._report("T4", f"{name} was told to be committed, and {missing[0]!r} is {found[missing[0]]}")
-        if transaction.told is False and committed:
+        if transaction.confirmed is False and committed:
             self._report("T5", f"{name} was told to be aborted, and is committed: {committed}")
 
     def reads(

@@ -25,10 +25,10 @@ class Served(NamedTuple):
     records_end: int  # offset after the last returned record; -1 if there is none
     high_watermark: int
     last_stable_offset: int
-    told_high_watermark: int  # in the answer
+    reported_high_watermark: int  # in the answer
 
 
-class DoorOracle:
+class ResponseOracle:
     """Sees the broker's answers."""
 
     def __init__(self, report: Report) -> None:
@@ -42,11 +42,11 @@ class DoorOracle:
             self._report(
                 4, f"{where} up to offset {served.records_end}, past the high watermark {served.high_watermark}"
             )
-        if served.last_stable_offset > served.told_high_watermark:
+        if served.last_stable_offset > served.reported_high_watermark:
             self._report(
                 23,
                 f"{where} and told a last stable offset of {served.last_stable_offset}, past the high watermark "
-                f"{served.told_high_watermark}",
+                f"{served.reported_high_watermark}",
             )
         self.epochs(served.broker_id, served.name, "read", served.asked_epoch, served.leader_epoch)
 
