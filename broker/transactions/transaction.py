@@ -176,7 +176,7 @@ class Transaction:
     # --- requests ---
 
     def ask(self, request: Request, ticket: Ticket, now_ms: int) -> Effects:
-        """Takes up a request, whose answer is an `Answer`."""
+        """Takes up a request, whose reply is a `Response` (`decisions.py`)."""
         waiting = _Waiting(ticket, request, now_ms + HOLD_MS)
         if self._is_entering_log:
             self._waiting.append(waiting)

@@ -8,7 +8,7 @@ microsecond each. Both ways accept the same records.
 Like Kafka's DefaultRecord.readFrom, this refuses lengths that do not add up, counts that lie, and numbers that are too
 long. It is stricter where consumers written in Python stumble, and no client writes such records: Kafka takes any
 negative length for null, and ignores a record's attributes. Here only -1 is null, and attributes are below 128, because
-aiokafka and kafka-python read them as a variable-length number. `record_scan.py` describes the layout of a record.
+aiokafka and kafka-python read them as a variable-length number. `scan.py` describes the layout of a record.
 """
 
 from __future__ import annotations

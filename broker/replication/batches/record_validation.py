@@ -1,7 +1,7 @@
 """Decides if the records of a produced batch are valid for its topic, like Kafka's LogValidator.
 
-`record_check.py` has read them before. Its results are enough for valid batches. Only if something is wrong are the
-records read again, to tell the producer which of them are at fault (KIP-467).
+`proto/records/check.py` has read them before. Its results are enough for valid batches. Only if something is wrong are
+the records read again, to tell the producer which of them are at fault (KIP-467).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Judges the history of a fault campaign: pure, a history in, a verdict out.
 
 The rules are those of Jepsen's kafka workload, and some of our own (order, replicas, commits, offsets in transactions).
-Their names and meanings are in `history_findings.py`; each rule is in the file of what it looks at. What cannot be
+Their names and meanings are in `findings.py`; each rule is in the file of what it looks at. What cannot be
 judged, since nobody read everything at the end or no replica was read, is said in the verdict and not taken for good.
 """
 

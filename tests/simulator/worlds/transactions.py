@@ -53,7 +53,7 @@ _SETTLED_WITHIN_S: Final = 10.0
 
 
 class TransactionWorld(ReplicaWorld):
-    """See the module."""
+    """Brokers and clients that copy records in transactions, under faults that a seed decides."""
 
     brokers: dict[BrokerId, TransactionBroker]  # type: ignore[assignment]
 
