@@ -48,6 +48,10 @@ class UnservedVersionError(WireError):
     """The API is served, but not in this version."""
 
 
+class ReconnectError(WireError):
+    """Raised by a handler to close the connection: no response would make this client try again."""
+
+
 class WireReader:
     """A position in a buffer; each method reads one value and moves past it.
 

@@ -25,10 +25,6 @@ Parts = Sequence[Buffer]
 """A response's body, in pieces."""
 
 
-class ReconnectError(WireError):
-    """Raised by a handler to close the connection: no response would make this client try again."""
-
-
 class Deferred(NamedTuple):
     """Returned by a handler that must wait: `finish` encodes the response from the result of `future`."""
 

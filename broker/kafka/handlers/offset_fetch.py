@@ -29,13 +29,12 @@ from typing import Any, Final, NamedTuple
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicId
-from ....proto.kafka_types import NO_TAGS, WireWriter
+from ....proto.kafka_types import NO_TAGS, ReconnectError, WireWriter
 from ...groups.group_listing import ask_each
 from ...groups.group_request import CommittedOffset, OffsetFetchRequest, OffsetFetchResult
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import encoded, get, make
-from ..route import ReconnectError
 from .shared.fields import number
 
 GROUPS_MAX: Final = 10_000

@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 from unittest.mock import Mock
 
-import klamm
 import pytest
 from klamm.client.operations.status import cluster_status as module
 from klamm.client.operations.status.cluster_status import (
@@ -93,7 +92,7 @@ def test_not_healthy(status: ClusterStatus) -> None:
 
 
 def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_machines() -> None:
-    page = (Path(klamm.__file__).parent / "docs" / "operations.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[4] / "docs" / "operations.md").read_text(encoding="utf-8")
     section = page.partition("## When something is wrong")[2].partition("\n## ")[0]
     rows = [
         re.escape(row).replace(r"\.\.\.", ".+") for row in re.findall(r"^\| (?!`|-)(.+?) \| ", section, re.MULTILINE)

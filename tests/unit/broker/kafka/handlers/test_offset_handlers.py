@@ -25,12 +25,12 @@ from klamm.broker.groups.group_request import (
     TransactionOffsetCommitRequest,
 )
 from klamm.broker.kafka.client_library import ClientLibrary
-from klamm.broker.kafka.route import ReconnectError
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.cluster.process import time_slice
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset
+from klamm.proto.kafka_types import ReconnectError
 
 NONE = ErrorCode.NONE
 NO_ID = uuid.UUID(int=12345)
