@@ -40,7 +40,7 @@ class ConfigKey:
             return f"Invalid value {shown!r} for configuration {self.name}: {error}"
         return None
 
-    def told(self, value: str) -> str:
+    def normalized(self, value: str) -> str:
         """The value as it is understood, as text: `true` for `True`. What cannot be read stays as it is."""
         try:
             understood = self.parse(value)

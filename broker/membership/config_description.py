@@ -160,7 +160,7 @@ class ConfigDescriber:
             else:
                 synonyms = [ConfigSynonym(key.name, default, ConfigSource.DEFAULT)]
             if key.name in overrides:
-                synonyms.insert(0, ConfigSynonym(key.name, key.told(overrides[key.name]), ConfigSource.TOPIC))
+                synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
             yield _described(key.name, synonyms, key.type, key.documentation, read_only=False)
 
     def _broker_synonyms(
@@ -173,7 +173,9 @@ class ConfigDescriber:
             (self.properties.get(key.name) if broker_name else None, ConfigSource.STATIC),
             (default, ConfigSource.DEFAULT),
         )
-        return [ConfigSynonym(key.name, key.told(value), source) for value, source in sources if value is not None]
+        return [
+            ConfigSynonym(key.name, key.normalized(value), source) for value, source in sources if value is not None
+        ]
 
     # --- brokers ---------------------------------------------------------------------------------------------
 

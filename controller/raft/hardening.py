@@ -323,7 +323,7 @@ class HardenedRaft(RaftMessages):
             self._SyncObj__lastResponseTime[node] += seconds
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        if not (self._SyncObj__forceLogCompaction or self._SyncObj__serializer.has_news):
+        if not (self._SyncObj__forceLogCompaction or self._SyncObj__serializer.has_new_snapshot):
             return
         began = self._now()
         super()._SyncObj__tryLogCompaction()  # type: ignore[misc]

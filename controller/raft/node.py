@@ -181,8 +181,8 @@ class RaftNode:
 
     def _places(self, core: RaftCore) -> dict[NodeId, tuple[str, int]]:
         """Where the controllers are. The configuration counts for those that are in every file from the start."""
-        told = (*core.voters.voters.values(), *core.met.values())
-        return places(told, joined=False) | self._voters | places(told, joined=True)
+        known = (*core.voters.voters.values(), *core.met.values())
+        return places(known, joined=False) | self._voters | places(known, joined=True)
 
     def _open_folder(self) -> QuorumFolder | None:
         return QuorumFolder.open(

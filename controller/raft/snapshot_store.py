@@ -187,7 +187,7 @@ class SnapshotStore:
         logger.info("snapshot_taken last_index=%d term=%d", last[1], last[2])
 
     @property
-    def has_news(self) -> bool:
+    def has_new_snapshot(self) -> bool:
         """True if `checkSerializing` has a new snapshot to report."""
         return self._fresh_id is not None
 

@@ -172,8 +172,8 @@ class GroupChange:
 
     def preferred_assignor(self, known: Sequence[str]) -> str:
         """The assignor that most members ask for. In a draw, or if none asks for any, the first in `known` wins."""
-        wishes = Counter(member.server_assignor for member in self.members.values())
-        return max(known, key=lambda name: wishes[name])
+        votes = Counter(member.server_assignor for member in self.members.values())
+        return max(known, key=lambda name: votes[name])
 
     def retarget(self, assign: ServerAssignor) -> None:
         """A new target assignment for the group's epoch."""
