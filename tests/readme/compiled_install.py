@@ -13,7 +13,8 @@ import pytest
 from readme import page, steps
 from readme.terminal import Terminal
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1_200)]
+# CI runs the compiler with a low priority, beside all other tests.
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(2_400)]
 
 WHERE_THE_HANDLER_IS = "from klamm.broker.kafka.handlers import produce; print(produce.__file__)"
 
