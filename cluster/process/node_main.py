@@ -40,6 +40,8 @@ STOPPED: Final = 0
 FAILED: Final = 1
 NEEDS_A_HUMAN: Final = 2
 _LOOK_SECONDS: Final = 0.05
+_TASK_OF_A_CALL: Final = "_schedule_rpc_coro"
+_CALLS_END_S_MAX: Final = 1.0
 
 
 class Node(Monitored, Protocol):
@@ -125,8 +127,23 @@ def run_process(
     import grpc  # only now: it reads that variable when it is imported
 
     read_without_pool(os.environ, grpc.__version__)
+    return run_to_the_end(run(config))
+
+
+def run_to_the_end(main: Coroutine[Any, Any, int]) -> int:
+    """Runs a node on a new event loop, which is closed only after gRPC has finished the calls of its servers."""
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
-        return runner.run(run(config))
+        return runner.run(_with_its_calls(main))
+
+
+async def _with_its_calls(main: Coroutine[Any, Any, int]) -> int:
+    code = await main
+    # `Server.stop` returns before the tasks of the cancelled calls have ended. If the closing loop cancels one of them
+    # just after its method has returned, gRPC prints a stack trace.
+    calls = [task for task in asyncio.all_tasks() if getattr(task.get_coro(), "__name__", "") == _TASK_OF_A_CALL]
+    if calls:
+        await asyncio.wait(calls, timeout=_CALLS_END_S_MAX)
+    return code
 
 
 async def serve(
