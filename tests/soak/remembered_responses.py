@@ -14,6 +14,7 @@ from klamm.controller.decisions.limits import RESPONSES_MAX
 from klamm.deploy.local import LocalCluster
 from klamm.proto.command_pb2 import ELECTION_PREFERRED, Command, ElectLeadersCommand
 from klamm.proto.errors import ErrorCode
+from klamm.proto.transport.node_network import NodeNetwork
 
 _AT_ONCE: Final = 100
 _COMMAND_MS_MAX: Final = 30_000
@@ -21,11 +22,11 @@ _COMMAND_MS_MAX: Final = 30_000
 
 def fill_remembered_responses(cluster: LocalCluster) -> None:
     """Returns once so many commands that change nothing are committed."""
-    asyncio.run(_fill([(spec.host, spec.port) for spec in cluster.layout.controllers]))
+    asyncio.run(_fill([(spec.host, spec.port) for spec in cluster.layout.controllers], cluster.layout.network))
 
 
-async def _fill(controllers: list[tuple[str, int]]) -> None:
-    client = ControllerClient(controllers, SystemClock())
+async def _fill(controllers: list[tuple[str, int]], network: NodeNetwork) -> None:
+    client = ControllerClient(controllers, SystemClock(), network)
     try:
         for _ in range(0, RESPONSES_MAX, _AT_ONCE):
             await asyncio.gather(*(_change_nothing(client) for _ in range(_AT_ONCE)))
