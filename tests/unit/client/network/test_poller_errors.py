@@ -63,9 +63,10 @@ async def with_own_handler():
 _ORDERS = {
     "a blocking client outlives asyncio clients": """
 with Producer(bootstrap_servers=servers) as producer:
-    for run in (asyncio.run, uvloop.run) * 3:
+    for new_loop in (asyncio.new_event_loop, uvloop.new_event_loop) * 3:
         producer.send("t", b"x").get(30)
-        run(async_clients())
+        with asyncio.Runner(loop_factory=new_loop) as runner:
+            runner.run(async_clients())
     producer.send("t", b"x").get(30)
 """,
     "a blocking client outlives a channel of the program": """

@@ -70,6 +70,13 @@ def stored(broker: OneBroker, topic: str, number: int = 0) -> list[RecordBatchHe
     return [check_batch(data, position) for position, _ in batches(data)]
 
 
+async def slow_append_begins(broker: OneBroker, topic: str) -> None:
+    """Looks at every turn of the loop: the compiled build can be done with a slow batch between two looks of `soon`."""
+    async with asyncio.timeout(10):
+        while (topic, 0) not in broker.replica_manager.appender._slow_appends:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+
 @pytest.fixture
 def begun(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     """An event that is set once a produce request has reached the replicas."""
@@ -165,7 +172,7 @@ def test_what_comes_behind_a_slow_batch_of_its_partition_is_appended_behind_it(t
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as client, served.client() as other:
             sent = [send(client, "compacted", keyed(count)) for count in (MANY, 1, 2 * MANY, 2, 3)]
-            await soon(lambda: ("compacted", 0) in broker.replica_manager.appender._slow_appends)
+            await slow_append_begins(broker, "compacted")
             send(other, "compacted", keyed(4))
             send(other, "compacted", keyed(5), number=1)
             got = [await receive(client) for _ in sent]
@@ -210,7 +217,7 @@ def test_sequences_behind_a_slow_batch_are_not_missed_and_its_retry_is_a_duplica
             first = keyed(MANY, producer_id=7, sequence=0)
             send(client, topic, first, acks=-1)
             send(client, topic, keyed(2, producer_id=7, sequence=MANY), acks=-1)
-            await soon(lambda: (topic, 0) in broker.replica_manager.appender._slow_appends)
+            await slow_append_begins(broker, topic)
             send(again, topic, first, acks=-1)
             outcomes = [(await receive(each))[1][0] for each in (client, client, again)]
             assert [(outcome.error_code, outcome.base_offset) for outcome in outcomes] == [
