@@ -178,9 +178,11 @@ class SaslLogin:
         assert self._exchange is not None
         try:
             response = self._exchange.take(token)
-            return (
-                self._accept(response, version) if isinstance(response, Response) else self._wait_for(response, version)
-            )
+            if isinstance(response, Response):
+                return self._accept(response, version)
+            waiting = asyncio.ensure_future(self._wait_for(response, version))
+            waiting.add_done_callback(partial(_close, response))
+            return waiting
         except LoginError as error:
             return self._refuse_token(error, version)
 
@@ -251,3 +253,9 @@ class SaslLogin:
 
     def _now_ms(self) -> int:
         return self._broker.clock.monotonic_ms()
+
+
+def _close(check: Any, _: object) -> None:
+    """Closes the check of a token. It was never awaited if the connection was closed before its task began."""
+    if asyncio.iscoroutine(check):
+        check.close()
