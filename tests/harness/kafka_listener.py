@@ -218,8 +218,13 @@ def run_as_a_broker_does(main: Coroutine[Any, Any, None]) -> None:
     """Runs a coroutine on the same kind of event loop as brokers use."""
     import uvloop
 
+    async def limited() -> None:
+        # Sooner than pytest's own limit, which ends the worker without saying where the test was waiting.
+        async with asyncio.timeout(100):
+            await main
+
     with asyncio.Runner(loop_factory=uvloop.Loop) as runner:
-        runner.run(main)
+        runner.run(limited())
 
 
 async def soon(condition: Any) -> None:
