@@ -11,7 +11,6 @@ import pytest
 from confluent_kafka import Producer
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
-from klamm.deploy.machine.ports import PortReservation
 
 pytestmark = pytest.mark.integration
 
@@ -32,11 +31,8 @@ def run(folder: Path, *arguments: str, code: int = 0, answer: str = "", **enviro
 
 
 def test_a_secure_cluster_from_the_command_line(folder: Path) -> None:
-    held = [PortReservation() for _ in range(3)]
-    ports = [f"--{kind}-port={each.port}" for kind, each in zip(("broker", "controller", "kafka"), held, strict=True)]
-    for each in held:
-        each.close()
-    ports.append(f"--http-port={free_range(2)}")
+    first = free_range(5)
+    ports = [f"--{kind}-port={first + step}" for step, kind in enumerate(("broker", "controller", "kafka", "http"))]
     shown = run(folder, "up", "--secure", "--brokers", "1", "--controllers", "1", *ports)
     assert max(map(len, shown.splitlines())) <= 80
     files = [folder / path for path in re.findall(r"\S+\.properties", shown)]

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from harness.fake_cluster import fake_command
 from harness.folder_state import folder_state
+from harness.free_ports import free_range
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, PortInUseError
 from klamm.deploy.machine.node_process import ProcessState
@@ -30,8 +31,8 @@ class Clusters:
         self._all: list[StandingCluster] = []
 
     def create(self, *, combined: bool = False) -> StandingCluster:
-        held = [PortReservation() for _ in range(3)]  # free ports; one node each
-        broker, controller, kafka = (reservation.port for reservation in held)
+        broker = free_range(3)
+        controller, kafka = broker + 1, broker + 2
         plan = ClusterPlan(
             1,
             1,
@@ -40,8 +41,6 @@ class Clusters:
             first_kafka_port=kafka,
             combined=combined,
         )
-        for reservation in held:
-            reservation.close()
         self._all.append(StandingCluster.create(self.folder, plan, command=fake_command))
         return self._all[-1]
 
