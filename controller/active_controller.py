@@ -23,6 +23,7 @@ from typing import Final, Protocol
 from ..cluster.clock import Clock
 from ..cluster.features import CONTROLLERS_CHANGEABLE_LEVEL
 from ..cluster.image import MetadataImage
+from ..cluster.problems import Problems
 from ..cluster.security.audit_trail import AuditTrail
 from ..cluster.security.authorization import Authorization
 from ..cluster.security.command_rights import missing_right
@@ -100,6 +101,7 @@ class ActiveController:
         on_resigned: Callable[[], None],
         authorization: Authorization | None = None,
         first_users: Callable[[], Iterable[ScramCredential]] = tuple,
+        problems: Problems | None = None,
     ) -> None:
         """`first_users` can log in from the start, if this is the first active controller of a new cluster."""
         self._node_id = node_id
@@ -112,6 +114,8 @@ class ActiveController:
         self._on_resigned = on_resigned
         self._authorization = authorization or Authorization()
         self._first_users = first_users
+        self.problems: Final = problems or Problems(clock, controller_id=node_id)
+        """What this controller sees itself, active or not. DescribeQuorum returns it."""
         self._trail = AuditTrail()
         self._mutations = MutationQuota()
         self._epoch: ControllerEpoch | None = None  # while active

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
+from ..cluster.problems import Problems
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
@@ -83,6 +84,7 @@ class ControllerServer:
         self._on_failure = on_failure
         self._with_broker = with_broker
         self._tasks: list[asyncio.Task[None]] = []
+        self._problems = Problems(clock, controller_id=config.node_id)
         self._spare = None if file_system is not None else SpareSpace(config.metadata_log_dir)
         self._spare_filler: asyncio.TimerHandle | None = None
         self._address = config.listen
@@ -126,6 +128,7 @@ class ControllerServer:
             is_broker_alive=self._sessions.is_alive,
             on_active=lambda: self._sessions.became_active(self._controller),
             on_resigned=self._sessions.resigned,
+            problems=self._problems,
         )
         self._metrics = ControllerMetrics(
             controller=self._controller, raft=self._raft, transport=self._transport, machine=self._machine

@@ -193,6 +193,7 @@ class ControllerService(ControllerServicer):
             participants=self._raft.participants,
             quorum_id=self._raft.quorum_id,
             disks=self._sessions.disks(),
+            problems=self._controller.problems.summary(),
         )
 
     def _node(self, voter: Voter, active_id: NodeId | None) -> QuorumNode:

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from klamm.proto import problems_pb2 as _problems_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -290,6 +291,7 @@ class DescribeQuorumResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CONTROLLER_ID_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
     ACTIVE_CONTROLLER_ID_FIELD_NUMBER: _builtins.int
     CONTROLLER_EPOCH_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
@@ -317,6 +319,10 @@ class DescribeQuorumResponse(_message.Message):
     """false: wiped and waiting to be re-admitted"""
     quorum_id: _builtins.str
     @_builtins.property
+    def problems(self) -> _problems_pb2.ProblemReport:
+        """its own; the active controller adds those of the brokers"""
+
+    @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuorumNode]: ...
     @_builtins.property
     def participants(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -334,6 +340,7 @@ class DescribeQuorumResponse(_message.Message):
         self,
         *,
         controller_id: _builtins.int = ...,
+        problems: _problems_pb2.ProblemReport | None = ...,
         active_controller_id: _builtins.int = ...,
         controller_epoch: _builtins.int = ...,
         commit_index: _builtins.int = ...,
@@ -347,9 +354,9 @@ class DescribeQuorumResponse(_message.Message):
         disks: _abc.Iterable[Global___BrokerDisk] | None = ...,
         observers: _abc.Iterable[Global___QuorumNode] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -29,6 +29,7 @@ from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptErr
 from ..log.log_config import LogConfig
 from ..log.partition_log import PartitionLog
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
+from .problems import ReplicaProblems
 from .purgatory import FetchQueue
 from .rules.follower import Action, AppendRecords, LeaderResponse, StartOverAt, TruncateTo, decide
 from .rules.leader import LeaderState
@@ -51,6 +52,9 @@ class PartitionHost(LeaderHost, Protocol):
 
     @property
     def replica_lag_time_max_ms(self) -> int: ...
+
+    @property
+    def problems(self) -> ReplicaProblems: ...
 
     def replica_failed(self, partition: Partition, error: KafkaStorageError) -> None:
         """Asks the controllers to remove this replica from the ISR, and to end its leadership."""

@@ -25,6 +25,7 @@ from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
 from .leader_replica import LeaderReplica, PartitionKey
 from .partition import Partition
+from .problems import ReplicaProblems
 from .read_replica import preferred_read_replica
 from .rules.isr import IsrProposal
 from .rules.replication_quota import ReplicationQuota
@@ -83,6 +84,7 @@ class Partitions:
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
         self.traffic: Final = Traffic()
+        self.problems: Final = ReplicaProblems(broker_id, clock)
         self._leader_quota = ReplicationQuota(clock)
         self._follower_quota = ReplicationQuota(clock)
         self.streams: Final = ReplicationStreams(
@@ -477,6 +479,7 @@ class Partitions:
             del self.by_name[name]
         self._fetchers.unfollow(partition)
         partition.close(error)
+        self.problems.replica_removed(*name)
         try:
             self._log_manager.delete(topic_id_partition)
         except KafkaStorageError as failure:

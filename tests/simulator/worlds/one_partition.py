@@ -26,6 +26,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.problems import ReplicaProblems
 from klamm.broker.replication.rules.isr import IsrProposal, IsrResult
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
@@ -122,6 +123,7 @@ class Broker:
     def registered(self, epoch: BrokerEpoch) -> None:
         """The broker is registered, and has its replica from now on."""
         self.epoch = epoch
+        self.problems = ReplicaProblems(self.broker_id, self.clock)
         run_in_line(self.manager.note_registered(epoch))
         self.running = Partition(
             cast(Any, self),

@@ -13,6 +13,7 @@ from klamm.broker.log.recovery import LogPlace, create_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.problems import ReplicaProblems
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
 from klamm.broker.replication.streams.leader_session import (
     AHEAD_POSITIONS_MAX,
@@ -63,6 +64,7 @@ class Host:
         default_factory=lambda: {BrokerId(number): BrokerEpoch(number) for number in (1, 2, 3)}
     )
     disk_gauge: DiskGauge = field(default_factory=DiskGauge)
+    problems: ReplicaProblems = field(default_factory=lambda: ReplicaProblems(1, Clock()))
     asked: list[str] = field(default_factory=list)
 
     def send_alter_partition(self, leader: LeaderReplica, proposal: object) -> None:

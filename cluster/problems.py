@@ -1,0 +1,151 @@
+"""What is wrong on one node. Whoever sees damage, or has to wait, says so here and nowhere else.
+
+The status, the console, the metrics and the alerts all read this list (rule 44). It is kept in memory only: a problem
+that outlasts a restart must be reported again.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from ..proto.identifiers import NONE_ID
+from ..proto.problems import is_fault
+from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
+from .clock import Clock
+
+PROBLEMS_MAX: Final = 100
+"""How many problems of one node are passed on. The others are only counted."""
+EVENTS_MAX: Final = 20
+MESSAGE_LENGTH_MAX: Final = 600
+
+
+class _Key(NamedTuple):
+    topic: str
+    partition: int
+    kind: ProblemKind.ValueType
+    broker_id: int
+
+
+class Problems:
+    """The problems of one broker or one controller. Lives on one event loop.
+
+    There is at most one problem of each kind for a partition and a broker. A problem of the node itself has the topic
+    "" and the partition -1. Nothing is logged here: that is the caller's business.
+    """
+
+    def __init__(self, clock: Clock, *, broker_id: int = NONE_ID, controller_id: int = NONE_ID) -> None:
+        self._clock = clock
+        self._broker_id = broker_id
+        self._controller_id = controller_id
+        self._problems: dict[_Key, Problem] = {}
+        self._events: deque[Problem] = deque(maxlen=EVENTS_MAX)
+        self._summary: ProblemReport | None = None
+        self.event_counts: Final[Counter[ProblemKind.ValueType]] = Counter()
+        """How many events of each kind were noted since the start."""
+        self.event_bytes: Final[Counter[ProblemKind.ValueType]] = Counter()
+        self.on_change: Callable[[], None] = lambda: None
+
+    def report(
+        self,
+        topic: str,
+        partition: int,
+        kind: ProblemKind.ValueType,
+        message: str,
+        *,
+        first_offset: int = NONE_ID,
+        end_offset: int = NONE_ID,
+        broker_id: int | None = None,
+    ) -> None:
+        """Tells of something that lasts until `clear` is called. A repeated report replaces the earlier one.
+
+        :param message: whole sentences that say what is wrong and what to do. The partition and the broker are shown
+            in front of them. Keep it the same while nothing changes: each new text is sent to the controllers.
+        :param end_offset: the first offset after those concerned.
+        :param broker_id: the broker that a controller speaks of.
+        """
+        problem = self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id)
+        key = _Key(topic, partition, kind, problem.broker_id)
+        earlier = self._problems.get(key)
+        if earlier is not None:
+            problem.time_ms = earlier.time_ms
+        if problem != earlier:
+            self._problems[key] = problem
+            self._changed()
+
+    def clear(self, topic: str, partition: int, kind: ProblemKind.ValueType, *, broker_id: int | None = None) -> None:
+        """Ends a problem. Does nothing if there is none."""
+        key = _Key(topic, partition, kind, self._broker_id if broker_id is None else broker_id)
+        if self._problems.pop(key, None) is not None:
+            self._changed()
+
+    def clear_where(self, is_over: Callable[[Problem], bool]) -> None:
+        """Ends all problems for which `is_over` is true."""
+        for key in [key for key, problem in self._problems.items() if is_over(problem)]:
+            del self._problems[key]
+            self._changed()
+
+    def note(
+        self,
+        topic: str,
+        partition: int,
+        kind: ProblemKind.ValueType,
+        message: str,
+        *,
+        first_offset: int = NONE_ID,
+        end_offset: int = NONE_ID,
+        broker_id: int | None = None,
+        size_bytes: int = 0,
+    ) -> None:
+        """Tells of something that is over, such as a repair that copied `size_bytes`. See `report`."""
+        self._events.append(self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id))
+        self.event_counts[kind] += 1
+        self.event_bytes[kind] += size_bytes
+        self._changed()
+
+    def current(self) -> list[Problem]:
+        """All problems that last, in the order in which they were first reported."""
+        return list(self._problems.values())
+
+    def summary(self) -> ProblemReport:
+        """What is passed on to others, bounded in size. It is the same object until something changes."""
+        if self._summary is None:
+            problems = self._problems.values()
+            shown = heapq.nsmallest(PROBLEMS_MAX, problems, key=lambda problem: not is_fault(problem.kind))
+            faults = sum(is_fault(problem.kind) for problem in problems)
+            faults_left_out = max(0, faults - PROBLEMS_MAX)
+            self._summary = ProblemReport(
+                problems=shown,
+                events=self._events,
+                faults_left_out=faults_left_out,
+                notices_left_out=len(problems) - len(shown) - faults_left_out,
+            )
+        return self._summary
+
+    def _problem(
+        self,
+        topic: str,
+        partition: int,
+        kind: ProblemKind.ValueType,
+        message: str,
+        first_offset: int,
+        end_offset: int,
+        broker_id: int | None,
+    ) -> Problem:
+        return Problem(
+            kind=kind,
+            topic=topic,
+            partition=partition,
+            broker_id=self._broker_id if broker_id is None else broker_id,
+            controller_id=self._controller_id,
+            message=message[:MESSAGE_LENGTH_MAX],
+            first_offset=first_offset,
+            end_offset=end_offset,
+            time_ms=self._clock.wall_ms(),
+        )
+
+    def _changed(self) -> None:
+        self._summary = None
+        self.on_change()
