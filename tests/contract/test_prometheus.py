@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.free_ports import free_range
 from harness.waiting import wait_for
 from kafka import KafkaConsumer, KafkaProducer
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.polling import poll
-from klamm.deploy.machine.ports import PortReservation
 
 PROMETHEUS = shutil.which("prometheus")
 MONITORING = Path(__file__).parents[2] / "deploy" / "monitoring"
@@ -134,9 +134,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
 
         thread = threading.Thread(target=work)
         thread.start()
-        reservation = PortReservation()
-        reservation.close()
-        prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), cluster, reservation.port)
+        prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), cluster, free_range(1))
         try:
 
             def has_rates() -> bool:

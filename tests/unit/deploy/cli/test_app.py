@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import typer
 from harness.fake_broker import FakeCluster
+from harness.free_ports import free_range
 from klamm import __version__
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
@@ -24,7 +25,6 @@ from klamm.deploy.cli.console import listen
 from klamm.deploy.machine.cluster_processes import ClusterProcesses
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
-from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
 from klamm.deploy.terminal import output as terminal
 from klamm.deploy.terminal.output import client_errors
@@ -69,10 +69,8 @@ def taken_port() -> Iterator[int]:
 
 
 def _free_ports() -> list[int]:
-    held = [PortReservation() for _ in range(3)]
-    for reservation in held:
-        reservation.close()
-    return [reservation.port for reservation in held]
+    first = free_range(30)
+    return [first, first + 10, first + 20]
 
 
 def _small_cluster() -> list[str]:
