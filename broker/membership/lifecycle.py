@@ -46,6 +46,7 @@ CONTROLLERS_GONE_MS: Final = 10_000
 is longer than an election of the active controller, and shorter than tools that stop a whole cluster wait for each
 process.
 """
+_SILENT_STEPS_MAX: Final = 50
 AMEND_PAUSE_MS: Final = 500
 AMEND_PAUSE_MS_MAX: Final = 60_000
 REGISTER_AGAIN: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
@@ -238,14 +239,18 @@ class BrokerLifecycle:
         self._enter(BrokerState.PENDING_CONTROLLED_SHUTDOWN)
         now_s = asyncio.get_running_loop().time
         began_s = self._last_contact_s = now_s()
+        # Silence is counted in steps, not by the clock: if this process stands still, the responses wait unread.
+        silent_steps = 0
         while (left_ms := 1000 * (began_s - now_s()) + timeout_ms) > 0:
-            silent_ms = 1000 * (now_s() - self._last_contact_s)
-            if silent_ms >= self._controllers_gone_ms:
-                logger.warning("controlled_shutdown_without_controllers broker=%d silent_ms=%d", self._id(), silent_ms)
-                break
-            wait_ms = min(left_ms, self._controllers_gone_ms - silent_ms + 1)
+            contact_s = self._last_contact_s
+            wait_ms = min(left_ms, self._controllers_gone_ms / _SILENT_STEPS_MAX)
             if await self._wait_until(lambda: self._state is BrokerState.SHUTTING_DOWN, wait_ms):
                 return True
+            silent_steps = silent_steps + 1 if self._last_contact_s == contact_s else 0
+            if silent_steps == _SILENT_STEPS_MAX:
+                silent_ms = 1000 * (now_s() - contact_s)
+                logger.warning("controlled_shutdown_without_controllers broker=%d silent_ms=%d", self._id(), silent_ms)
+                break
         else:
             logger.warning("controlled_shutdown_timed_out broker=%d timeout_ms=%d", self._id(), timeout_ms)
         self._enter(BrokerState.SHUTTING_DOWN)

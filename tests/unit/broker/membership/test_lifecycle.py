@@ -177,7 +177,8 @@ def test_it_waits_for_the_session_of_its_former_self_to_end() -> None:
 )
 def test_a_registration_that_is_refused_for_good_raises(code: ErrorCode, error: type[Exception], message: str) -> None:
     async def main() -> None:
-        async with FakeQuorum() as quorum, a_node(quorum, registration_timeout_ms=1_000) as node:
+        timeout_ms = 1_000 if error is KafkaTimeoutError else 60_000
+        async with FakeQuorum() as quorum, a_node(quorum, registration_timeout_ms=timeout_ms) as node:
             quorum.on_command = lambda _: code
             with pytest.raises(error, match=message):
                 await node.lifecycle.start(REGISTRATION, None)
@@ -309,6 +310,27 @@ def test_controlled_shutdown_gives_up_when_no_controller_is_left() -> None:
             quorum.elect(None)
             assert not await asyncio.wait_for(leaving, 20)
             assert node.lifecycle.state is BrokerState.SHUTTING_DOWN
+
+    asyncio.run(main())
+
+
+def test_a_broker_that_stood_still_does_not_take_that_for_silence_of_the_controllers() -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        real_time, stood_still_s = loop.time, 0
+        loop.time = lambda: real_time() + stood_still_s  # type: ignore[method-assign]
+        async with FakeQuorum() as quorum, a_node(quorum) as node:
+            quorum.on_command = quorum.register
+            quorum.on_heartbeat = lambda sent: BrokerHeartbeatResponse(full_brokers=[2] * sent.want_shutdown)
+            await node.lifecycle.start(REGISTRATION, None)
+            await until(lambda: node.lifecycle.state is BrokerState.RECOVERY)
+            leaving = asyncio.ensure_future(node.lifecycle.controlled_shutdown(600_000))
+            await until(lambda: node.lifecycle.full_brokers)  # the response has come, and no heartbeat is due
+            stood_still_s = 61
+            assert not (await asyncio.wait({leaving}, timeout=0.05))[0]
+            quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse(should_shut_down=True)
+            node.lifecycle.ready_to_unfence()  # sends a heartbeat
+            assert await leaving
 
     asyncio.run(main())
 
