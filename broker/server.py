@@ -37,6 +37,7 @@ from ..proto import broker_pb2_grpc, replication_pb2_grpc, transactions_pb2_grpc
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.errors import InconsistentClusterIdError, KafkaError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
+from ..proto.transport.cancellation import end_tasks
 from ..proto.transport.channels import broker_server, node_server, open_node_port, open_port
 from ..proto.transport.node_network import SocketDirectoryError
 from ..proto.transport.shielding import shielded
@@ -49,7 +50,7 @@ from .kafka.listener import KafkaListener
 from .log.folder.claim import FolderClaim
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import LogManager, OnProgress
-from .membership.client import ControllerClient, end
+from .membership.client import ControllerClient
 from .membership.config_description import ConfigDescriber
 from .membership.cut_off import CutOffWatch
 from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerLifecycle, BrokerState
@@ -322,7 +323,7 @@ class BrokerServer:
         if not start.done():
             start.cancel()
             await asyncio.wait({start})
-        await end(stop)
+        await end_tasks(stop)
         if start.cancelled():
             await self.wait_for_stop()
             return None
@@ -611,7 +612,7 @@ class BrokerServer:
                 await self._controller.close()
             return
         for task in self._watching:
-            await end(task)
+            await end_tasks(task)
         clean = self._failure is None and self._serving
         if clean:
             await self._lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)

@@ -20,6 +20,7 @@ from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
+from ..proto.transport.cancellation import end_tasks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
     BrokerSessions,
@@ -128,10 +129,7 @@ class SessionDriver:
     async def stop(self) -> None:
         """Cancels the pending proposals and probes."""
         self.resigned()
-        for task in self._tasks:
-            task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        await end_tasks(*self._tasks)
 
     def image_changed(self) -> None:
         """A command was applied. Tells brokers what has changed for them."""

@@ -15,6 +15,7 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.topic_config import default_replication_factor
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.shielding import shielded
 from .keys import partition_of
 
@@ -96,6 +97,4 @@ class StateTopic:
 
     async def close(self) -> None:
         """Gives up creating it."""
-        if self._creating is not None:
-            self._creating.cancel()
-            await asyncio.gather(self._creating, return_exceptions=True)
+        await end_tasks(self._creating)

@@ -25,6 +25,7 @@ from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumRespons
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
 from ...proto.identifiers import ControllerEpoch, NodeId
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import address_of, controller_channel
 from ...proto.transport.node_network import TCP, NodeNetwork
 
@@ -272,13 +273,13 @@ class ControllerClient:
             raise ControllerReplacedError(f"controller {active.controller_id} is no longer the active one")
         finally:
             replaced.cancel()
-            await end(task)
+            await end_tasks(task)
 
     async def close(self) -> None:
         """Closes all channels."""
         self._closed = True
         if self._search is not None:
-            await end(self._search)
+            await end_tasks(self._search)
         for link in self._links.values():
             await link.close()
 
@@ -386,14 +387,6 @@ def tuple_of(address: tuple[str, int]) -> tuple[str, int]:
 def jittered(milliseconds: int) -> int:
     """A random time of 0.7 to 1.3 times as long, so that brokers do not retry in step."""
     return max(1, int(milliseconds * random.uniform(0.7, 1.3)))
-
-
-async def end(task: asyncio.Future[Any]) -> None:
-    """Cancels a task and waits for its end. Its result is ignored."""
-    task.cancel()
-    await asyncio.wait({task})
-    if not task.cancelled() and (error := task.exception()) is not None:
-        logger.debug("task_ended_with_error error=%r", error)
 
 
 async def _call(call: grpc.aio.UnaryUnaryCall[Any, T]) -> T:

@@ -31,7 +31,8 @@ from ...proto.command_pb2 import CommandResponse
 from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, KafkaTimeoutError, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
-from .client import ActiveController, ControllerClient, ControllerReplacedError, end, jittered
+from ...proto.transport.cancellation import end_tasks
+from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 from .registration import Registration
 
 logger = logging.getLogger(__name__)
@@ -259,9 +260,9 @@ class BrokerLifecycle:
     async def stop(self) -> None:
         """Ends the heartbeats. The controllers then fence the broker, if they have not done so already."""
         if self._amending is not None:
-            await end(self._amending)
+            await end_tasks(self._amending)
         if self._task is not None:
-            await end(self._task)
+            await end_tasks(self._task)
         self._enter(BrokerState.NOT_RUNNING)
 
     async def _run(self) -> None:
@@ -307,7 +308,7 @@ class BrokerLifecycle:
         finally:
             self._answered_ms = None  # the controllers may fence a broker soon after its stream broke
             call.cancel()
-            await end(sender)
+            await end_tasks(sender)
 
     def _keep_within(self, session_timeout_ms: int) -> None:
         """Shortens the heartbeat interval if it is too long for the session time-out, which would fence this broker."""
@@ -334,7 +335,7 @@ class BrokerLifecycle:
                 self._client.suspect(active)
             return await read
         finally:
-            await end(read)  # even if the read fails at the moment when this task is cancelled
+            await end_tasks(read)  # even if the read fails at the moment when this task is cancelled
 
     async def _send(self, call: BrokerSessionCall, epoch: BrokerEpoch) -> None:
         while True:

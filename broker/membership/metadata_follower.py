@@ -24,8 +24,9 @@ from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import error_number
-from .client import ActiveController, ControllerClient, ControllerReplacedError, end, jittered
+from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 
 logger = logging.getLogger(__name__)
 
@@ -86,7 +87,7 @@ class MetadataFollower:
     async def stop(self) -> None:
         """Stops following. The image stays as it is."""
         if self._task is not None:
-            await end(self._task)
+            await end_tasks(self._task)
 
     async def wait_for(self, end_offset: int, timeout_ms: int) -> bool:
         """Returns True once the broker has applied every record below `end_offset`, or False if that takes longer."""

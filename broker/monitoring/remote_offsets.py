@@ -18,6 +18,7 @@ from ...cluster.image import MetadataImage
 from ...proto.identifiers import BrokerId, Offset, TopicPartition
 from ...proto.replication_pb2 import HighWatermarksRequest
 from ...proto.replication_pb2_grpc import ReplicationStub
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import replica_channel
 from ...proto.transport.node_network import NodeNetwork
 
@@ -48,9 +49,7 @@ class RemoteOffsets:
             self._refreshing = asyncio.create_task(self._ask(wanted), name="remote-offsets")
 
     async def close(self) -> None:
-        if self._refreshing is not None:
-            self._refreshing.cancel()
-            await asyncio.wait({self._refreshing})
+        await end_tasks(self._refreshing)
 
     async def _ask(self, wanted: set[TopicPartition]) -> None:
         topics = self._image().topics

@@ -19,6 +19,7 @@ from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition
+from ...proto.transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError
 from ..log.folder.manager import LogManager
@@ -148,9 +149,7 @@ class Partitions:
     async def shutdown(self) -> None:
         """Stops leading and following, and answers every waiting request."""
         tasks = [*self._tasks, *self._flushes.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
         await self._fetchers.shutdown()
         for partition in self.by_key.values():
             partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -20,6 +20,7 @@ import grpc.aio
 
 from ...proto.errors import NetworkError
 from ...proto.transactions_pb2 import TransactionRequest, TransactionResponse
+from ...proto.transport.cancellation import end_tasks
 
 logger = logging.getLogger(__name__)
 
@@ -108,9 +109,7 @@ class PeerStream:
         """Ends the stream. Those who wait for a response get a NetworkError with this reason."""
         self._end(NetworkError(reason))
         self._call.cancel()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await end_tasks(*self._tasks)
 
 
 class ServerStream(Protocol):
@@ -141,9 +140,7 @@ class PeerStreamServer:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         finally:
             tasks = *ends, *in_flight
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await end_tasks(*tasks)
 
     async def _read(self, stream: ServerStream, in_flight: set[asyncio.Task[None]]) -> None:
         writing = asyncio.Lock()  # gRPC takes one message at a time

@@ -20,6 +20,7 @@ from ...proto.errors import (
 from ...proto.identifiers import TopicPartition
 from ...proto.records import codec as record_codec
 from ...proto.records.batch import RecordBatchHeader
+from ...proto.transport.cancellation import end_tasks
 from ..config import ConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
@@ -471,9 +472,7 @@ class ConsumerCore:
         self.closed = self.ended = True
         if self.reads is not None:
             self.reads.closed = True
-        if self._looking is not None:
-            self._looking.cancel()
-            await asyncio.gather(self._looking, return_exceptions=True)
+        await end_tasks(self._looking)
         if self.group is not None:
             await self.group.close()
         await self.fetcher.close()

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchRequest, PartitionFetchResponse
 from ...proto.errors import ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
+from ...proto.transport.cancellation import end_tasks
 from ..config import ConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
@@ -90,9 +91,7 @@ class Fetcher:
                 handle.cancel()
         await self._metadata.close()
         tasks = [*self._fetches, *self._resets]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
 
     # --- asking ---------------------------------------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ from ...proto.errors import (
     SaslAuthenticationFailedError,
     UnsupportedSaslMechanismError,
 )
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.shielding import shielded
 from ..config import CommonConfig
 from ..structs import BrokerAddress
@@ -89,9 +90,7 @@ class ClusterClient:
     async def close(self) -> None:
         """Cancels a running refresh and closes the channels."""
         self._closed = True
-        if self._refreshing is not None:
-            self._refreshing.cancel()
-            await asyncio.gather(self._refreshing, return_exceptions=True)
+        await end_tasks(self._refreshing)
         await self.channels.close()
 
     async def refresh(self, only: Collection[str] = (), *, every: bool = False, create: bool = False) -> None:

@@ -24,6 +24,7 @@ from ...proto.errors import (
     RequestTimedOutError,
     error_for,
 )
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.shielding import shielded
 from ..structs import BrokerAddress
 from .backoff import Backoff
@@ -62,9 +63,7 @@ class CoordinatorClient:
 
     async def close(self) -> None:
         """Cancels a running search."""
-        if self._finding is not None:
-            self._finding.cancel()
-            await asyncio.gather(self._finding, return_exceptions=True)
+        await end_tasks(self._finding)
 
     async def find(self) -> None:
         """Returns when the coordinator is known. :raises KafkaError: there is currently none"""
@@ -95,8 +94,7 @@ class CoordinatorClient:
                     raise NotCoordinatorError(f"the coordinator of {self._of} has moved")
             return task.result()
         finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            await end_tasks(task)
 
     async def stay_connected(self, name: str, heartbeat: Callable[[], Any], interval_s: float) -> Any:
         """Keeps a call to the coordinator open, with a heartbeat at each interval, until the coordinator responds.

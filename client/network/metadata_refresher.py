@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from ...proto.errors import KafkaError
+from ...proto.transport.cancellation import end_tasks
 from .backoff import Backoff
 from .cluster_client import ClusterClient
 
@@ -53,9 +54,7 @@ class MetadataRefresher:
     async def close(self) -> None:
         """Cancels all running operations."""
         self._closed = True
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await end_tasks(self._task)
 
     async def _refresh(self) -> None:
         cluster = self._cluster

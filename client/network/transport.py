@@ -34,6 +34,7 @@ from ...proto.errors import (
     UnsupportedVersionError,
     error_for,
 )
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import client_channel, error_number
 from ..security import Security
 from ..structs import BrokerAddress
@@ -144,8 +145,7 @@ async def keep_open(method: Callable[..., Any], heartbeat: Callable[[], Any], in
         raise translate(error) from None
     finally:
         stream.cancel()
-        response.cancel()
-        await asyncio.gather(response, return_exceptions=True)
+        await end_tasks(response)
 
 
 async def _response(stream: Awaitable[Response]) -> Response:

@@ -28,6 +28,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
@@ -177,9 +178,7 @@ class ProduceStream:
         self._reader = None  # the result of the task would keep the call and its channel alive: see `transport.py`
         if call is not None:
             call.cancel()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work)

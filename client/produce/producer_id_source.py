@@ -10,6 +10,7 @@ from typing import Final
 from ...proto.broker_pb2 import InitProducerIdRequest
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import NONE_ID
+from ...proto.transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 
 logger = logging.getLogger(__name__)
@@ -43,9 +44,7 @@ class ProducerIdSource:
 
     async def close(self) -> None:
         """Cancels a running request."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await end_tasks(self._task)
 
     async def _ask(self) -> None:
         request = InitProducerIdRequest(producer_id=NONE_ID, producer_epoch=NONE_ID)

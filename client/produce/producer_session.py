@@ -15,6 +15,7 @@ from typing import Final
 
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
 from ...proto.errors import ErrorCode, KafkaError, UnsupportedVersionError
+from ...proto.transport.cancellation import end_tasks
 from ..network.backoff import Backoff
 from ..network.coordinator import CoordinatorClient
 
@@ -47,9 +48,7 @@ class ProducerSession:
 
     async def close(self) -> None:
         """If a transaction is open, the coordinator aborts it soon."""
-        if self._running is not None:
-            self._running.cancel()
-            await asyncio.gather(self._running, return_exceptions=True)
+        await end_tasks(self._running)
 
     async def _run(self) -> None:
         backoff, now_s = Backoff(self._random), asyncio.get_running_loop().time

@@ -20,6 +20,7 @@ from grpc import aio
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
+from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import address_of, raft_channel
 from ...proto.transport.node_network import TCP, NodeNetwork
 from .contract import JOIN_INSTEAD
@@ -86,9 +87,7 @@ class GrpcRaftTransport(RaftServicer):
         """Ends the streams; queued messages are lost. Idempotent."""
         self._on_message = self._on_connection = None
         tasks, self._tasks = self._tasks, {}
-        for task in tasks.values():
-            task.cancel()
-        await asyncio.gather(*tasks.values(), return_exceptions=True)
+        await end_tasks(*tasks.values())
 
     def send(self, node_id: NodeId, message: RaftMessage) -> None:
         """Queues a message; drops it if the peer is unreachable or does not keep up."""

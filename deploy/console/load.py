@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from ...client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic, RecordMetadata, TopicPartition
 from ...proto.errors import KafkaError, TopicAlreadyExistsError
+from ...proto.transport.cancellation import end_tasks
 
 PER_SECOND: Final = 20
 PARTITIONS: Final = 3
@@ -65,9 +66,7 @@ class Load:
 
     async def stop(self) -> None:
         tasks, self._tasks = self._tasks, []
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
 
     async def _keep(self, work: Any) -> None:
         """Begins again after an error, as a program would that must not end."""

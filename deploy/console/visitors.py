@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from ...client import AsyncAdmin
+from ...proto.transport.cancellation import end_tasks
 from .load import Load
 from .records.contents import Contents
 from .watch.watcher import LocalNodes, Watcher
@@ -62,9 +63,9 @@ class Desk:
 
     async def close(self) -> None:
         if self._watching is not None:
-            self._watching.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._watching
+            await end_tasks(self._watching)
+            if not self._watching.cancelled():
+                self._watching.result()
         await self.load.stop()
         if self._admin is not None:
             await self._admin.close()

@@ -21,10 +21,11 @@ from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
+from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.transactions.config import TransactionConfig
 from klamm.broker.transactions.subsystem import TransactionSubsystem
-from klamm.cluster.image import MetadataImage
+from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import Address
 from klamm.proto.command_pb2 import Command, CommandResponse
@@ -77,6 +78,13 @@ def broker_config(folder: Path, **values: Any) -> BrokerConfig:
     return replace(BrokerConfig.load(path), **values)
 
 
+class _NoLeaders(GrpcReplicaTransport):
+    """Nothing listens at port 1. At the port in the metadata, a follower could reach a running cluster."""
+
+    def open(self, endpoint: Endpoint) -> ReplicaStream:
+        return super().open(Endpoint(HOST, 1))
+
+
 class OneBroker:
     """Broker 1 with its replicas on disk, under the controllers' real decisions. It has no connections
     to other nodes."""
@@ -96,8 +104,8 @@ class OneBroker:
         for number, rack in enumerate(racks, start=1):
             if kafka_ports is None:
                 self.cluster.register(number, rack=rack)
-            else:  # nothing listens at gRPC port 1, so a follower reaches no other process
-                self.cluster.register(number, rack=rack, port=1, kafka_port=kafka_ports[number])
+            else:
+                self.cluster.register(number, rack=rack, kafka_port=kafka_ports[number])
             self.cluster.unfence(number)
         self._seen = MetadataImage.empty()
         self.failures: list[Exception] = []  # violated invariants
@@ -112,6 +120,7 @@ class OneBroker:
             submit=self._submit,
             config=ReplicaConfig(validates_records=settings.validates_records),
             verifier=verifier or self.transactions.verifier,
+            transport=_NoLeaders(),
         )
         self.groups = GroupCoordinator(
             broker_id=BrokerId(1),

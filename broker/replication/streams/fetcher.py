@@ -16,6 +16,7 @@ from ....cluster.broker import Endpoint
 from ....cluster.invariant import InvariantError
 from ....proto.errors import ErrorCode, NetworkError
 from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....proto.transport.cancellation import end_tasks
 from ..rules.replication_quota import ReplicationQuota
 from .follower_session import CREDIT_BYTES, FollowerSession
 from .lost_leaders import LostLeaders
@@ -87,9 +88,7 @@ class ReplicaFetcher:
 
     async def stop(self) -> None:
         """Ends the stream; returns once no more responses will be applied."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await end_tasks(self._task)
 
     def _mark(self, key: PartitionKey) -> None:
         self._marked[key] = None
@@ -154,9 +153,7 @@ class ReplicaFetcher:
             while True:
                 await self._receive(stream)
         finally:
-            if writer is not None:
-                writer.cancel()
-                await asyncio.gather(writer, return_exceptions=True)
+            await end_tasks(writer)
             await stream.close()
 
     async def _receive(self, stream: ReplicaStream) -> None:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
+from ....proto.transport.cancellation import end_tasks
 from .guards import TransactionGuard, TransactionGuards
 from .verification import TransactionVerifier, TransactionWriter, VerificationRequest
 
@@ -96,9 +97,7 @@ class TransactionJoins:
     async def shutdown(self) -> None:
         """Stops asking. Those who wait get NOT_ENOUGH_REPLICAS."""
         tasks = tuple(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
         for joins in self._next.values():  # their tasks had not begun
             _respond(joins, {})
         self._next.clear()

@@ -16,6 +16,7 @@ from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
+from ....proto.transport.cancellation import end_tasks
 from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
@@ -206,9 +207,7 @@ class GroupMember:
 
     async def _cancel_tasks(self) -> None:
         tasks = [*self._tasks, *([self._refresh_task] if self._refresh_task is not None else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
 
     def commit_refused(self, member: ConsumerGroupMetadata, error: ErrorCode) -> None:
         """The response to a commit shows that the membership has changed."""

@@ -28,6 +28,7 @@ from ....proto.errors import (
     error_for,
 )
 from ....proto.identifiers import TopicPartition
+from ....proto.transport.cancellation import end_tasks
 from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
@@ -96,9 +97,7 @@ class GroupOffsets:
     async def close(self) -> None:
         """Cancels all running operations."""
         tasks = [*self._tasks, *([self._looking] if self._looking is not None else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await end_tasks(*tasks)
 
     # --- commits --------------------------------------------------------------------------------------------------
 
