@@ -224,8 +224,9 @@ class BrokerServer:
     def not_ready(self) -> str | None:
         """What keeps this broker from serving clients, or None.
 
-        After a start, that includes replicas that have not caught up with their leaders, for up to ten minutes. So
-        whoever restarts brokers one after another need only wait until each is ready.
+        After a start, that includes replicas that have not caught up with their leaders or are being repaired, for up
+        to ten minutes. So whoever restarts brokers one after another need only wait until each is ready. Damage that is
+        found later changes nothing: the broker serves all its other records.
         """
         if not self._serving:
             return "the broker is starting: it loads its logs or waits for the controllers"
@@ -243,8 +244,11 @@ class BrokerServer:
         if not self._has_caught_up:
             own = {broker_id, *self._config.worker_ids}
             behind = sum(len(own.intersection(each.replicas).difference(each.isr)) for _, each in image.partitions())
-            if behind and self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
-                return f"{behind} replicas have yet to catch up with their leaders"
+            if self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
+                if behind:
+                    return f"{behind} replicas have yet to catch up with their leaders"
+                if damaged := self._replica_manager.partitions.problems.count_under_repair(image):
+                    return f"{damaged} damaged replicas are being repaired from other brokers"
             self._has_caught_up = True
         return None
 
@@ -366,6 +370,7 @@ class BrokerServer:
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             on_fatal=self._fail,
             disk=lambda: self._log_manager.disk.gauge.report(config.node_id),
+            problems=lambda: self._replica_manager.partitions.problems.summary(),
         )
         self._stall_watch = StallWatch(
             config.node_id,

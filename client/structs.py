@@ -285,6 +285,33 @@ class QuorumInfo(NamedTuple):
     ] = ()  # those that only follow the metadata, according to the active controller
 
 
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Something that a node has reported: damage, a partition that waits, a repair. See docs/durability.md."""
+
+    kind: str  # such as "damaged", "conflict" or "repaired"
+    message: str  # what is wrong, and what to do
+    topic: str | None = None  # None: it is about a node, or about a topic that the user may not describe
+    partition: int | None = None
+    broker_id: int | None = None  # whose replica or clock it is
+    controller_id: int | None = None  # None: the broker has reported it
+    first_offset: int | None = None
+    end_offset: int | None = None  # the first offset after those concerned
+    time_ms: int = 0  # since when, by the clock of the node
+
+
+@dataclass(frozen=True, slots=True)
+class ProblemList:
+    """What the nodes have reported. The lists are bounded; what was left out is counted."""
+
+    faults: tuple[Problem, ...] = ()  # the cluster is not healthy while there is one
+    notices: tuple[Problem, ...] = ()  # they last and are no fault, such as records that were set aside
+    events: tuple[Problem, ...] = ()  # the latest repairs and the like, oldest first
+    faults_left_out: int = 0
+    notices_left_out: int = 0
+    unheard_brokers: tuple[int, ...] = ()  # they serve, but their problems are not known
+
+
 class ClusterInfo(NamedTuple):
     """The cluster, as one broker sees it. `quorum` is None if no active controller can be reached."""
 
@@ -295,6 +322,7 @@ class ClusterInfo(NamedTuple):
     metadata_end_offset: int
     metadata_version: int = 0  # the finalized level; 0: the broker has an older version, which does not tell
     metadata_version_max: int = 0  # the newest level that this broker knows
+    problems: ProblemList = ProblemList()  # empty for a user who may not describe the cluster
 
 
 class Reassignment(NamedTuple):

@@ -46,7 +46,6 @@ class Problems:
         self.event_counts: Final[Counter[ProblemKind.ValueType]] = Counter()
         """How many events of each kind were noted since the start."""
         self.event_bytes: Final[Counter[ProblemKind.ValueType]] = Counter()
-        self.on_change: Callable[[], None] = lambda: None
 
     def report(
         self,
@@ -148,4 +147,3 @@ class Problems:
 
     def _changed(self) -> None:
         self._summary = None
-        self.on_change()

@@ -10,8 +10,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from ..cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ..cluster.process.monitoring.problem_metrics import problem_families
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NONE_ID
 from .active_controller import ActiveController
+from .problems import forget_removed
 from .raft.contract import RaftRole
 from .raft.node import RaftNode
 from .raft.transport import GrpcRaftTransport
@@ -64,6 +66,8 @@ class ControllerMetrics:
             self._unclean_elections,
         )
         yield from self._quorum()
+        forget_removed(self._controller.problems, self._machine.image)
+        yield from problem_families("controller", self._controller.problems)
         if self._controller.is_active:
             yield from self._cluster()
 

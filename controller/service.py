@@ -27,6 +27,7 @@ from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
 from ..proto.metadata_pb2 import MetadataBatch
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
 from .metadata_log import snapshot_batches
+from .problems import cluster_report
 from .raft.contract import RaftRole
 from .raft.reconfiguration import Observer
 from .raft.voters import Voter
@@ -193,7 +194,9 @@ class ControllerService(ControllerServicer):
             participants=self._raft.participants,
             quorum_id=self._raft.quorum_id,
             disks=self._sessions.disks(),
-            problems=self._controller.problems.summary(),
+            problems=None
+            if request.without_problems
+            else cluster_report(self._controller.problems, self._sessions.problems(), image),
         )
 
     def _node(self, voter: Voter, active_id: NodeId | None) -> QuorumNode:

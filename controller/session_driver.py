@@ -20,6 +20,7 @@ from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
+from ..proto.problems_pb2 import ProblemReport
 from ..proto.transport.cancellation import end_tasks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
@@ -49,6 +50,7 @@ class SessionStream:
 
     def __init__(self) -> None:
         self.heartbeat: BrokerHeartbeat | None = None  # the latest
+        self.problems = ProblemReport()  # the latest; a broker of an older version sends none
         self._response: BrokerHeartbeatResponse | None = None
         self._ended = False
         self._changed = asyncio.Event()
@@ -147,6 +149,10 @@ class SessionDriver:
         heartbeats = (stream.heartbeat for _, stream in sorted(self._current.items()))
         return [heartbeat.disk for heartbeat in heartbeats if heartbeat is not None and heartbeat.HasField("disk")]
 
+    def problems(self) -> dict[BrokerId, ProblemReport]:
+        """What the brokers that have a stream last reported. Empty while this controller is not active."""
+        return {broker_id: stream.problems for broker_id, stream in self._current.items()}
+
     def open(self) -> SessionStream:
         """A broker opened a stream."""
         stream = SessionStream()
@@ -217,6 +223,8 @@ class SessionDriver:
             stream.end()
             return
         stream.heartbeat = heartbeat
+        if heartbeat.HasField("problems"):
+            stream.problems = heartbeat.problems
         self._current[broker_id] = stream
         if heartbeat.disk.crowded != (broker_id in self.full_brokers):
             self.full_brokers = self.full_brokers ^ {broker_id}

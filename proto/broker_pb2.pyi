@@ -15,6 +15,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from klamm.proto import command_pb2 as _command_pb2
 from klamm.proto import controller_pb2 as _controller_pb2
 from klamm.proto import metadata_pb2 as _metadata_pb2
+from klamm.proto import problems_pb2 as _problems_pb2
 from klamm.proto import security_pb2 as _security_pb2
 import builtins as _builtins
 import sys
@@ -865,6 +866,7 @@ class DescribeClusterResponse(_message.Message):
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_MAX_FIELD_NUMBER: _builtins.int
+    OWN_PROBLEMS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -881,6 +883,10 @@ class DescribeClusterResponse(_message.Message):
     def quorum(self) -> _controller_pb2.DescribeQuorumResponse:
         """as the active controller sees it; absent if it cannot be reached"""
 
+    @_builtins.property
+    def own_problems(self) -> _problems_pb2.ProblemReport:
+        """of this broker; absent for clients that may not describe the cluster"""
+
     def __init__(
         self,
         *,
@@ -891,10 +897,11 @@ class DescribeClusterResponse(_message.Message):
         metadata_end_offset: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
         metadata_version_max: _builtins.int = ...,
+        own_problems: _problems_pb2.ProblemReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["quorum", b"quorum"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -47,6 +47,7 @@ Global___DiskState: _TypeAlias = DiskState  # noqa: Y015
 class BrokerHeartbeat(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    PROBLEMS_FIELD_NUMBER: _builtins.int
     BROKER_ID_FIELD_NUMBER: _builtins.int
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
@@ -60,12 +61,17 @@ class BrokerHeartbeat(_message.Message):
     want_shutdown: _builtins.bool
     want_fence: _builtins.bool
     @_builtins.property
+    def problems(self) -> _problems_pb2.ProblemReport:
+        """in the first heartbeat of a stream, and then only if they have changed"""
+
+    @_builtins.property
     def disk(self) -> Global___BrokerDisk:
         """absent: not known"""
 
     def __init__(
         self,
         *,
+        problems: _problems_pb2.ProblemReport | None = ...,
         broker_id: _builtins.int = ...,
         broker_epoch: _builtins.int = ...,
         metadata_end_offset: _builtins.int = ...,
@@ -73,9 +79,9 @@ class BrokerHeartbeat(_message.Message):
         want_fence: _builtins.bool = ...,
         disk: Global___BrokerDisk | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk", b"disk", "metadata_end_offset", b"metadata_end_offset", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk", b"disk", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -231,12 +237,17 @@ Global___FollowMetadataRequest: _TypeAlias = FollowMetadataRequest  # noqa: Y015
 class DescribeQuorumRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    WITHOUT_PROBLEMS_FIELD_NUMBER: _builtins.int
+    without_problems: _builtins.bool
+    """the caller only looks for the active controller"""
     def __init__(
         self,
+        *,
+        without_problems: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["without_problems", b"without_problems"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -160,6 +160,7 @@ class ProblemReport(_message.Message):
     EVENTS_FIELD_NUMBER: _builtins.int
     FAULTS_LEFT_OUT_FIELD_NUMBER: _builtins.int
     NOTICES_LEFT_OUT_FIELD_NUMBER: _builtins.int
+    UNHEARD_BROKERS_FIELD_NUMBER: _builtins.int
     faults_left_out: _builtins.int
     """reports are bounded"""
     notices_left_out: _builtins.int
@@ -171,6 +172,10 @@ class ProblemReport(_message.Message):
     def events(self) -> _containers.RepeatedCompositeFieldContainer[Global___Problem]:
         """the latest ones, oldest first"""
 
+    @_builtins.property
+    def unheard_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """from a controller: brokers that serve, and have no session with it"""
+
     def __init__(
         self,
         *,
@@ -178,10 +183,11 @@ class ProblemReport(_message.Message):
         events: _abc.Iterable[Global___Problem] | None = ...,
         faults_left_out: _builtins.int = ...,
         notices_left_out: _builtins.int = ...,
+        unheard_brokers: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "faults_left_out", b"faults_left_out", "notices_left_out", b"notices_left_out", "problems", b"problems"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "faults_left_out", b"faults_left_out", "notices_left_out", b"notices_left_out", "problems", b"problems", "unheard_brokers", b"unheard_brokers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -178,7 +178,7 @@ class ControllerClient:
         links = [active.link] if active is not None else []
         links += [link for link in self._links.values() if link not in links]
         for link in links:
-            response = await self._ask(link, timeout_ms)
+            response = await self._ask(link, timeout_ms, with_problems=True)
             if response is not None:
                 return response
         return None
@@ -355,9 +355,11 @@ class ControllerClient:
                 probe.cancel()
         return best
 
-    async def _ask(self, link: ControllerLink, timeout_ms: int) -> DescribeQuorumResponse | None:
+    async def _ask(
+        self, link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
+    ) -> DescribeQuorumResponse | None:
         """The answer of a controller, or None if there is none, or if it belongs to another cluster."""
-        response = await _probe(link, timeout_ms)
+        response = await _probe(link, timeout_ms, with_problems=with_problems)
         if response is None or not (response.cluster_id and self.cluster_id_expected):
             return response
         return response if response.cluster_id == self.cluster_id_expected else None
@@ -393,9 +395,12 @@ async def _call(call: grpc.aio.UnaryUnaryCall[Any, T]) -> T:
     return await call
 
 
-async def _probe(link: ControllerLink, timeout_ms: int) -> DescribeQuorumResponse | None:
+async def _probe(
+    link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
+) -> DescribeQuorumResponse | None:
+    request = DescribeQuorumRequest(without_problems=not with_problems)
     try:
-        return await link.stub.DescribeQuorum(DescribeQuorumRequest(), timeout=timeout_ms / 1000)
+        return await link.stub.DescribeQuorum(request, timeout=timeout_ms / 1000)
     except grpc.aio.AioRpcError as error:
         logger.debug("controller_probe_failed address=%s error=%s", link.address, error.code().name)
         if error.code() is grpc.StatusCode.PERMISSION_DENIED:

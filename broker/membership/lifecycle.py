@@ -31,6 +31,7 @@ from ...proto.command_pb2 import CommandResponse
 from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, KafkaTimeoutError, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
+from ...proto.problems_pb2 import ProblemReport
 from ...proto.transport.cancellation import end_tasks
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 from .registration import Registration
@@ -88,9 +89,10 @@ class BrokerLifecycle:
         duplicate_timeout_ms: int = DUPLICATE_TIMEOUT_MS,
         controllers_gone_ms: int = CONTROLLERS_GONE_MS,
         disk: Callable[[], BrokerDisk | None] = lambda: None,
+        problems: Callable[[], ProblemReport | None] = lambda: None,
     ) -> None:
         """`on_fatal` is called if the broker cannot continue: its id was taken, or it belongs to another cluster. The
-        controllers are told what `disk` returns.
+        controllers are told what `disk` and `problems` return. The latter returns the same object until it changes.
         """
         self._client = controller_client
         self._clock = clock
@@ -102,6 +104,7 @@ class BrokerLifecycle:
         self._duplicate_timeout_ms = duplicate_timeout_ms
         self._controllers_gone_ms = controllers_gone_ms
         self._disk = disk
+        self._problems = problems
         self.full_brokers: frozenset[BrokerId] = frozenset()
         """Brokers whose disks are full, as the active controller has last told."""
         self.last_heartbeat: SentHeartbeat | None = None
@@ -338,8 +341,10 @@ class BrokerLifecycle:
             await end_tasks(read)  # even if the read fails at the moment when this task is cancelled
 
     async def _send(self, call: BrokerSessionCall, epoch: BrokerEpoch) -> None:
+        reported: ProblemReport | None = None  # each stream begins with all of them: the controller may be a new one
         while True:
             self._wake.clear()
+            problems = self._problems()
             sent_ms = self._clock.monotonic_ms()  # the loop may stall before it learns that the write has ended
             await call.write(
                 BrokerHeartbeat(
@@ -349,8 +354,10 @@ class BrokerLifecycle:
                     want_shutdown=self._want_shutdown,
                     want_fence=not self._ready_to_unfence,
                     disk=self._disk(),
+                    problems=None if problems is reported else problems,
                 )
             )
+            reported = problems
             self.last_heartbeat = SentHeartbeat(epoch, sent_ms, self._interval_ms)
             try:
                 async with asyncio.timeout(self._interval_ms / 1000):

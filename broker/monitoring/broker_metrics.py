@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterator, Mapping, Sized
 from typing import Final
 
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
+from ...cluster.process.monitoring.problem_metrics import problem_families
 from ...proto.identifiers import Offset, TopicPartition
+from ...proto.problems_pb2 import ProblemKind
 from ..groups.coordinator import GroupCoordinator
 from ..log.folder.manager import LogManager
 from ..membership.lifecycle import BrokerLifecycle, BrokerState
@@ -71,6 +73,12 @@ class BrokerMetrics:
         yield from replica_families(self._partitions)
         yield from traffic_families(self._partitions)
         yield from self._disk()
+        yield from problem_families("broker", self._partitions.problems)
+        yield counter(
+            "klamm_repaired_bytes_total",
+            "Bytes that this broker has fetched from other replicas in place of damaged ones.",
+            self._partitions.problems.event_bytes[ProblemKind.REPAIRED],
+        )
         yield gauge(
             "kafka_server_socket_server_metrics_connection_count",
             "Connections of Kafka clients.",

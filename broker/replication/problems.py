@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ...cluster.clock import Clock
+from ...cluster.image import MetadataImage
 from ...cluster.problems import Problems
 from ...proto.problems_pb2 import ProblemKind
 
@@ -20,3 +21,13 @@ class ReplicaProblems(Problems):
         if self._problems:
             for kind in ProblemKind.values():
                 self.clear(topic, partition, kind)
+
+    def count_under_repair(self, image: MetadataImage) -> int:
+        """How many damaged replicas have another replica in sync to be repaired from."""
+        return sum(
+            len(topic.partitions[problem.partition].isr) > 1
+            for problem in self.current()
+            if problem.kind == ProblemKind.DAMAGED
+            and (topic := image.topics.get(problem.topic)) is not None
+            and 0 <= problem.partition < len(topic.partitions)
+        )

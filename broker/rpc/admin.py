@@ -18,6 +18,7 @@ from ...proto.command_pb2 import Command, CommandResponse, UnregisterBrokerComma
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 from ..access.client import Client
+from ..access.problems import hide_topics
 from ..membership.commands import AdminCommands, ControllerChannel
 from ..membership.reassignments import list_reassignments
 from .clients import ServedParts
@@ -117,13 +118,15 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     async def DescribeCluster(
         self, request: broker_pb2.DescribeClusterRequest, context: Context
     ) -> broker_pb2.DescribeClusterResponse:
-        """Everybody may know the brokers, as over Kafka's protocol. The controllers and disks are for operators."""
-        quorum = None
-        if self._parts.seen_by(context).allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
+        """Everybody may know the brokers, as over Kafka's protocol. The rest is for operators."""
+        quorum = problems = None
+        client = self._parts.seen_by(context)
+        if client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
             quorum = await self._commands.controller.describe_quorum()
+            problems = self._parts.replica_manager.partitions.problems.summary()
         image = self._image()
         disks = {disk.broker_id: disk for disk in quorum.disks} if quorum is not None else {}
-        return broker_pb2.DescribeClusterResponse(
+        response = broker_pb2.DescribeClusterResponse(
             cluster_id=image.cluster_id or "",
             broker_id=self._commands.broker_id,
             brokers=[
@@ -133,7 +136,11 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             metadata_end_offset=image.end_offset,
             metadata_version=shown_level(image.metadata_version),
             metadata_version_max=METADATA_LEVEL_MAX,
+            own_problems=problems,
         )
+        for report in (response.own_problems, response.quorum.problems):
+            hide_topics(report, client.rights.sees_topic)
+        return response
 
     async def ListPartitionReassignments(
         self, request: broker_pb2.ListPartitionReassignmentsRequest, context: Context

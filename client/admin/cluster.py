@@ -23,6 +23,7 @@ from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_every_broker
 from ..network.loop_thread import loop_thread
 from ..network.metadata_cache import broker_info, partition_info
+from ..network.problems import problem_list
 from ..network.quorum import quorum_info
 from ..structs import (
     ClusterInfo,
@@ -135,8 +136,8 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
         return described
 
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:
-        """Returns all brokers, including fenced ones, and the metadata quorum. With `broker_id`, as this broker sees
-        them.
+        """Returns all brokers, including fenced ones, the metadata quorum, and the problems that nodes have reported.
+        With `broker_id`, as this broker sees them.
         """
         response = await self._call("DescribeCluster", pb.DescribeClusterRequest(), None, broker_id)
         quorum = quorum_info(response.quorum) if response.HasField("quorum") else None
@@ -148,6 +149,7 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
             metadata_end_offset=response.metadata_end_offset,
             metadata_version=response.metadata_version,
             metadata_version_max=response.metadata_version_max,
+            problems=problem_list(None if quorum is None else response.quorum, [response]),
         )
 
     async def describe_configs(

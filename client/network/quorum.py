@@ -24,6 +24,11 @@ def describe_quorum(address: str, timeout_ms: float = 2000) -> QuorumInfo:
 
 async def describe_quorum_async(address: str, timeout_ms: float = 2000) -> QuorumInfo:
     """Like `describe_quorum`, on the running event loop."""
+    return quorum_info(await ask_controller(address, timeout_ms))
+
+
+async def ask_controller(address: str, timeout_ms: float) -> DescribeQuorumResponse:
+    """Returns the response as it came. :raises KafkaError: see `describe_quorum`"""
     from ...proto.controller_pb2 import DescribeQuorumRequest
     from ...proto.controller_pb2_grpc import ControllerStub
     from ...proto.transport.channels import client_channel
@@ -32,7 +37,7 @@ async def describe_quorum_async(address: str, timeout_ms: float = 2000) -> Quoru
     async with client_channel(address) as channel:
         stub = ControllerStub(channel)
         response: DescribeQuorumResponse = await call(stub.DescribeQuorum, DescribeQuorumRequest(), timeout_ms)
-    return quorum_info(response)
+    return response
 
 
 def quorum_info(response: DescribeQuorumResponse) -> QuorumInfo:

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import BrokerIdNotRegisteredError
-from ..structs import ConfigResource, ConfigResourceType, PartitionInfo, QuorumInfo
+from ..structs import ConfigResource, ConfigResourceType, PartitionInfo, ProblemList, QuorumInfo
 from .brokers import workers_among
 from .partitions import all_partitions
 from .reassignment import with_workers
 from .status.health import is_majority
+from .status.problems import subject_of
 
 if TYPE_CHECKING:
     from ..admin import Admin
 
 _MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
 _TOPICS_PER_REQUEST: Final = 1_000
+_DAMAGE: Final = frozenset({"damaged", "unrepairable"})
 
 
 def partitions_led_by(admin: Admin, broker_id: int) -> list[PartitionInfo]:
@@ -26,7 +29,8 @@ def partitions_led_by(admin: Admin, broker_id: int) -> list[PartitionInfo]:
 
 
 def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
-    """Returns why clients could not go on writing if this broker stopped with all its workers. Empty if they could.
+    """Returns why clients could not go on writing if this broker stopped with all its workers, or why records
+    would then have no whole copy on a running broker. Empty if it may stop.
 
     :raises BrokerIdNotRegisteredError: there is no such broker
     """
@@ -34,9 +38,14 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
     nodes = {each.broker_id: each.node_id for each in cluster.brokers}
     if broker_id not in nodes:
         raise BrokerIdNotRegisteredError(f"there is no broker-{broker_id}")
-    held = [each for each in all_partitions(admin) if nodes[broker_id] in map(nodes.get, each.isr)]
+    partitions = all_partitions(admin)
+    held = [each for each in partitions if nodes[broker_id] in map(nodes.get, each.isr)]
     needed = _min_insync_replicas(admin, {each.topic for each in held})
-    return [*_lost_majority(cluster.quorum, nodes[broker_id]), *_too_few_replicas(held, nodes, needed)]
+    return [
+        *_lost_majority(cluster.quorum, nodes[broker_id]),
+        *_too_few_replicas(held, nodes, needed),
+        *_last_copies(partitions, nodes, nodes[broker_id], cluster.problems),
+    ]
 
 
 def _min_insync_replicas(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
@@ -69,3 +78,25 @@ def _too_few_replicas(
         wanted = min(needed[each.topic], len(each.replicas) - len(each.adding_replicas))
         if left < wanted:
             yield f"{each.topic}-{each.partition} would have {left} in-sync replicas, and needs {wanted}"
+
+
+def _last_copies(
+    partitions: Iterable[PartitionInfo], nodes: Mapping[int, int], node: int, reported: ProblemList
+) -> Iterator[str]:
+    """A damaged replica stays in sync, so the size of the ISR does not tell how many whole copies there are."""
+    if reported.faults_left_out or any(nodes.get(broker) != node for broker in reported.unheard_brokers):
+        yield "it is not known which other replicas are whole; see `klamm status`"
+    damaged: dict[tuple[str | None, int | None], set[int | None]] = defaultdict(set)
+    for fault in reported.faults:
+        is_here = fault.broker_id is not None and nodes.get(fault.broker_id) == node
+        if fault.kind in _DAMAGE:
+            damaged[fault.topic, fault.partition].add(fault.broker_id)
+        elif fault.kind == "conflict" and is_here:
+            yield f"{subject_of(fault)} has committed records that its leader lacks"
+    if any(broker is not None and nodes.get(broker) != node for broker in damaged.get((None, None), ())):
+        yield "another broker has a damaged replica of a topic that you may not describe"
+    for each in partitions:
+        faulty = damaged.get((each.topic, each.partition))
+        others = {member for member in each.isr if nodes.get(member) != node}
+        if faulty and others and others <= faulty and node in map(nodes.get, each.replicas):
+            yield f"{each.topic}-{each.partition} would have only damaged replicas in sync; see `klamm status`"

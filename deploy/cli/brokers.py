@@ -145,7 +145,8 @@ def maintenance(switch: Switch, broker: Broker, bootstrap_servers: BootstrapServ
 def may_stop(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None:
     """Say whether a broker can stop while clients go on writing. The exit code is 1 if not.
 
-    It can if every partition keeps min.insync.replicas, and the controllers their majority. This works on any cluster.
+    It can if every partition keeps min.insync.replicas and a replica without damage, and the controllers their
+    majority. This works on any cluster.
     """
     number = parse_node(broker, BROKER, "BROKER")
     with connected_admin(bootstrap_servers) as admin:

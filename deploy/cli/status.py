@@ -53,7 +53,7 @@ def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
 
 
 def _say_waiting(problems: list[str]) -> None:
-    say(f"Waiting: {', '.join(problems)}", sys.stderr)
+    say(f"Waiting: {', '.join(problem.rstrip('.') for problem in problems)}", sys.stderr)
 
 
 def _show(found: ClusterStatus, as_json: bool) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -10,6 +11,7 @@ from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.offsets import offsets_by_time
 from ...client.operations.partitions import name_of
 from ...client.operations.status.health import is_under_replicated
+from ...client.operations.status.problems import fault_counts, line_of
 from ...client.operations.wording import id_list
 from ...client.structs import (
     ConfigEntry,
@@ -18,6 +20,8 @@ from ...client.structs import (
     NewPartitions,
     NewTopic,
     PartitionInfo,
+    Problem,
+    ProblemList,
     TopicInfo,
 )
 from ...proto.errors import KafkaError, TopicAlreadyExistsError
@@ -106,11 +110,14 @@ def list_topics(bootstrap_servers: BootstrapServers = None, as_json: Json = Fals
     """List all topics."""
     with connected_admin(bootstrap_servers) as admin:
         topics = admin.describe_topics()
-        full = _full_brokers(admin)
+        full, reported = _cluster_state(admin)
     if as_json:
         print_json([{"name": topic.name, "partitions": len(topic.partitions)} for topic in topics])
         return
-    rows = [(topic.name, len(topic.partitions), _replication_factor(topic), _state(topic, full)) for topic in topics]
+    rows = [
+        (topic.name, len(topic.partitions), _replication_factor(topic), _state(topic, full, reported))
+        for topic in topics
+    ]
     if rows:
         print_table(("topic", "partitions", "replicas", "state"), rows)
     else:
@@ -141,19 +148,22 @@ def describe_topics(
             topics = [topic for topic in found if topic.partitions]
         resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
         configs = admin.describe_configs(resources) if resources else {}
-        full = _full_brokers(admin)
+        full, reported = _cluster_state(admin)
     if as_json:
-        print_json([_document(topic, configs[entry]) for topic, entry in zip(topics, resources, strict=True)])
+        print_json([_document(topic, configs[entry], reported) for topic, entry in zip(topics, resources, strict=True)])
         return
     if not topics:
         print("There are no such partitions." if under_replicated or unavailable else "There are no topics.")
     for topic, resource in zip(topics, resources, strict=True):
-        print(f"topic {topic.name}   {_state(topic, full)}")
+        print(f"topic {topic.name}   {_state(topic, full, reported)}")
         print(f"id: {topic.topic_id}")
         set_here = [f"{entry.name}={entry.value}" for entry in configs[resource] if entry.source == "TOPIC"]
         print(f"settings: {', '.join(set_here) or 'all defaults'}")
         columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
         print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
+        if problems := _problems_of(topic, reported):
+            say("\n".join(map(line_of, problems)))
+            print()
 
 
 @commands.command("offsets")
@@ -239,22 +249,26 @@ def _replication_factor(topic: TopicInfo) -> int:
     return max((len(partition.replicas) for partition in topic.partitions), default=0)
 
 
-def _full_brokers(admin: Admin) -> set[int]:
-    """The brokers whose disks are full; none if that is unknown, because there is no active controller."""
+def _cluster_state(admin: Admin) -> tuple[set[int], ProblemList]:
+    """The brokers whose disks are full, and the problems of the nodes; none if there is no active controller."""
     try:
         cluster = admin.describe_cluster()
     except KafkaError:
-        return set()
-    return {broker.broker_id for broker in cluster.brokers if broker.disk_state == "full"}
+        return set(), ProblemList()
+    return {broker.broker_id for broker in cluster.brokers if broker.disk_state == "full"}, cluster.problems
 
 
-def _state(topic: TopicInfo, full_brokers: set[int]) -> str:
+def _problems_of(topic: TopicInfo, reported: ProblemList) -> list[Problem]:
+    return [problem for problem in (*reported.faults, *reported.notices) if problem.topic == topic.name]
+
+
+def _state(topic: TopicInfo, full_brokers: set[int], reported: ProblemList) -> str:
     offline = sum(partition.leader is None for partition in topic.partitions)
     full = sum(partition.leader in full_brokers for partition in topic.partitions)
     under = sum(map(is_under_replicated, topic.partitions))
     problems = [f"{offline} offline"] * bool(offline) + [f"{under} under-replicated"] * bool(under)
     problems += [f"{full} on a full disk"] * bool(full)
-    return ", ".join(problems) or "healthy"
+    return ", ".join([*problems, *fault_counts(topic.name, reported)]) or "healthy"
 
 
 def _row(partition: PartitionInfo) -> tuple[object, ...]:
@@ -271,11 +285,12 @@ def _row(partition: PartitionInfo) -> tuple[object, ...]:
     )
 
 
-def _document(topic: TopicInfo, configs: list[ConfigEntry]) -> dict[str, Any]:
+def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemList) -> dict[str, Any]:
     return {
         "name": topic.name,
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
         "partitions": [partition._asdict() for partition in topic.partitions],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
+        "problems": [asdict(problem) for problem in _problems_of(topic, reported)],
     }

@@ -43,6 +43,11 @@ def newest(responses: Iterable[DescribeQuorumResponse]) -> DescribeQuorumRespons
     )
 
 
+def newest_cluster(responses: Iterable[DescribeClusterResponse]) -> DescribeClusterResponse | None:
+    """Returns the response of the broker with the newest metadata."""
+    return max(responses, key=lambda response: response.metadata_end_offset, default=None)
+
+
 class ClusterObserver:
     """Asks the nodes of one cluster. It can be used from several threads."""
 
@@ -82,7 +87,7 @@ class ClusterObserver:
 
     def cluster(self) -> DescribeClusterResponse | None:
         """Returns the cluster as the broker with the newest metadata sees it."""
-        return max(self.brokers(), key=lambda response: response.metadata_end_offset, default=None)
+        return newest_cluster(self.brokers())
 
     def brokers(self) -> list[DescribeClusterResponse]:
         """Returns the responses of all brokers that respond."""

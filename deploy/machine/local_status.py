@@ -36,11 +36,13 @@ def node_statuses(layout: ClusterLayout, processes: ClusterProcesses) -> tuple[N
 
 def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: ClusterObserver) -> ClusterStatus:
     """Returns the whole state, as far as the nodes respond."""
-    from .cluster_observer import newest  # imported here, because it imports grpc
+    from ...client.network.problems import problem_list
+    from .cluster_observer import newest, newest_cluster  # imported here, because it imports grpc
 
     controllers = observer.controllers()
     quorum = newest(controllers.values())
-    cluster = observer.cluster()
+    brokers = observer.brokers()
+    cluster = newest_cluster(brokers)
     metadata = observer.metadata()
     return cluster_status(
         (
@@ -52,6 +54,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         cluster_id="" if quorum is None else quorum.cluster_id,
         bootstrap_servers=layout.bootstrap_servers,
         kafka_bootstrap_servers=layout.kafka_bootstrap_servers,
+        reported=problem_list(quorum, brokers, controllers.values()),
     )
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from ...client.operations.status.cluster_status import CONTROLLER, ClusterStatus, NodeStatus, TopicStatus
-from .output import print_table, without_empty_columns
+from .output import print_table, say, without_empty_columns
 
 HEALTHY_TOPICS_SHOWN: Final = 20
 
@@ -30,6 +30,8 @@ def print_status(status: ClusterStatus) -> None:
         print("topics: unknown, because no broker responds")
     else:
         _print_topics(status.topics)
+    for note in status.notes:
+        say(f"Note: {note}")
 
 
 def shown_path(path: str | Path) -> str:

@@ -12,8 +12,9 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ....proto.errors import NodeNotReadyError
-from ...structs import DISK_STATES
+from ...structs import DISK_STATES, ProblemList
 from .health import is_under_replicated
+from .problems import fault_lines, note_lines
 
 if TYPE_CHECKING:
     from ....proto.broker_pb2 import BrokerDescription, MetadataResponse, TopicDescription
@@ -26,6 +27,7 @@ DOWN: Final = "down"
 UNREACHABLE: Final = "unreachable"
 SHUTTING_DOWN: Final = "shutting down"
 _POLL_SECONDS: Final = 0.5
+_NOTHING_REPORTED: Final = ProblemList()
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +101,7 @@ class ClusterStatus:
     nodes: tuple[NodeStatus, ...]
     topics: tuple[TopicStatus, ...] | None  # None: no broker responds
     kafka_bootstrap_servers: str = ""  # empty for a cluster without Kafka listeners
+    reported: ProblemList = _NOTHING_REPORTED
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -108,7 +111,7 @@ class ClusterStatus:
     @property
     def healthy(self) -> bool:
         """True if all nodes are running, there is an active controller, all controllers vote, all brokers are unfenced
-        and have space on their disks, and all partitions have all of their replicas.
+        and have space on their disks, all partitions have all of their replicas, and no node reports a fault.
         """
         return not self.problems
 
@@ -119,7 +122,7 @@ class ClusterStatus:
         if self.active_controller is None:
             found.append("there is no active controller")
         if self.topics is None:
-            return [*found, "no broker responds"]
+            return [*found, "no broker responds", *fault_lines(self.reported)]
         running = [node for node in self.nodes if node.process == RUNNING]
         controllers = [node for node in running if node.role == CONTROLLER]
         found += [f"{node.node} does not respond" for node in controllers if node.voter is None]
@@ -143,11 +146,16 @@ class ClusterStatus:
             found.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
         if under_replicated:
             found.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
-        return found
+        return [*found, *fault_lines(self.reported)]
+
+    @property
+    def notes(self) -> list[str]:
+        """What is no fault but worth knowing, such as records that were set aside, and the latest repairs."""
+        return note_lines(self.reported)
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
-        return {**asdict(self), "healthy": self.healthy, "problems": self.problems}
+        return {**asdict(self), "healthy": self.healthy, "problems": self.problems, "notes": self.notes}
 
 
 def cluster_status(
@@ -158,6 +166,7 @@ def cluster_status(
     cluster_id: str,
     bootstrap_servers: str,
     kafka_bootstrap_servers: str,
+    reported: ProblemList = _NOTHING_REPORTED,
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -169,6 +178,7 @@ def cluster_status(
         nodes=tuple(nodes),
         topics=None if topics is None else tuple(map(_topic, topics)),
         kafka_bootstrap_servers=kafka_bootstrap_servers,
+        reported=reported,
     )
 
 

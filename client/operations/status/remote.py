@@ -15,9 +15,10 @@ from ....proto.errors import KafkaError
 from ...config import admin_config
 from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
-from ...network.quorum import describe_quorum_async
+from ...network.problems import problem_list
+from ...network.quorum import ask_controller
 from ...network.transport import call
-from ...structs import BrokerAddress, QuorumInfo
+from ...structs import BrokerAddress
 from .cluster_status import (
     BROKER,
     CONTROLLER,
@@ -31,7 +32,7 @@ from .cluster_status import (
 
 if TYPE_CHECKING:
     from ....proto.broker_pb2 import BrokerDescription
-    from ....proto.controller_pb2 import QuorumNode
+    from ....proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 
 RESPONSE_MS: Final = 3000
 CONTROLLER_RESPONSE_MS: Final = 1000
@@ -84,7 +85,11 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
     if metadata is None:
         metadata = await client.call_any("GetMetadata", request, 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS)
     quorum = newest.quorum if newest.HasField("quorum") else None
-    controllers = await asyncio.gather(*map(_controller, () if quorum is None else quorum.nodes))
+    members = () if quorum is None else quorum.nodes
+    of_controllers = await asyncio.gather(
+        *(_response(ask_controller(_address(node), CONTROLLER_RESPONSE_MS)) for node in members)
+    )
+    controllers = map(_controller, members, of_controllers)
     return cluster_status(
         (*controllers, *(_broker(broker, is_responding=broker.broker_id in responding) for broker in brokers)),
         quorum,
@@ -92,19 +97,22 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         cluster_id=newest.cluster_id,
         bootstrap_servers=bootstrap_servers,
         kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, brokers))),
+        reported=problem_list(quorum, filter(None, (first, *responses)), filter(None, of_controllers)),
     )
 
 
-async def _controller(node: QuorumNode) -> NodeStatus:
-    address = str(BrokerAddress(node.host, node.port))
-    response: QuorumInfo | None = await _response(describe_quorum_async(address, CONTROLLER_RESPONSE_MS))
+def _address(node: QuorumNode) -> str:
+    return str(BrokerAddress(node.host, node.port))
+
+
+def _controller(node: QuorumNode, response: DescribeQuorumResponse | None) -> NodeStatus:
     is_running = response is not None or node.reachable
     return NodeStatus(
         node=f"{CONTROLLER}-{node.controller_id}",
         role=CONTROLLER,
         node_id=node.controller_id,
         pid=None,
-        address=address,
+        address=_address(node),
         data_folder=None,
         log=None,
         process=RUNNING if is_running else UNREACHABLE,

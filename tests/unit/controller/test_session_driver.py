@@ -14,6 +14,7 @@ from klamm.controller.session_driver import SessionStream
 from klamm.proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.problems_pb2 import ProblemReport
 
 
 class Wire:
@@ -271,5 +272,20 @@ def test_all_brokers_learn_whose_disk_is_full_and_whoever_asks_how_full_each_is(
             assert node.sessions.full_brokers == {1} if crowded else not node.sessions.full_brokers
         await wire.cut()
         assert node.sessions.disks() == []
+
+    run(test)
+
+
+def test_the_problems_of_a_broker_last_until_it_sends_others_or_its_stream_ends() -> None:
+    async def test(node: OneController, epoch: int) -> None:
+        wire, report = Wire(node), ProblemReport(faults_left_out=1)
+        wire.sent.put_nowait(BrokerHeartbeat(broker_id=1, broker_epoch=epoch, problems=report))
+        await until(lambda: bool(wire.responses))
+        await wire.beat(epoch)
+        assert node.sessions.problems() == {1: report}
+        wire.sent.put_nowait(BrokerHeartbeat(broker_id=1, broker_epoch=epoch, problems=ProblemReport()))
+        await until(lambda: node.sessions.problems() == {1: ProblemReport()})
+        await wire.cut()
+        assert node.sessions.problems() == {}
 
     run(test)

@@ -8,7 +8,7 @@ import pytest
 from harness.fake_admin import broker_info, partition_info, topic_info
 from klamm.client.operations.brokers import unregister_with_workers
 from klamm.client.operations.maintenance import partitions_led_by, reasons_not_to_stop
-from klamm.client.structs import ClusterInfo, PartitionInfo, QuorumInfo, QuorumNodeInfo
+from klamm.client.structs import ClusterInfo, PartitionInfo, Problem, ProblemList, QuorumInfo, QuorumNodeInfo
 from klamm.proto.errors import BrokerIdNotRegisteredError
 
 WORKER = 1001
@@ -54,6 +54,31 @@ def test_every_partition_must_keep_min_insync_replicas(partition: PartitionInfo,
 )
 def test_the_controllers_must_keep_their_majority(reachable: tuple[bool, ...], reasons: list[str]) -> None:
     assert reasons_not_to_stop(admin_with(reachable=reachable), 1) == reasons
+
+
+def faults(*found: tuple[str, int], topic: str | None = "orders") -> ProblemList:
+    return ProblemList(tuple(Problem(kind, "", topic, None if topic is None else 0, broker) for kind, broker in found))
+
+
+@pytest.mark.parametrize(
+    ("reported", "reason"),
+    [
+        (faults(("damaged", 1)), None),
+        (faults(("damaged", 2)), None),
+        (faults(("conflict", 2)), None),
+        (ProblemList(unheard_brokers=(WORKER,)), None),
+        (faults(("damaged", 2), ("unrepairable", 3)), "orders-0 would have only damaged replicas in sync"),
+        (faults(("damaged", 1), ("damaged", 2), ("damaged", 3)), "orders-0 would have only damaged replicas in sync"),
+        (faults(("conflict", WORKER)), "orders-0 on broker-1001 has committed records that its leader lacks"),
+        (faults(("damaged", 2), topic=None), "a damaged replica of a topic that you may not describe"),
+        (ProblemList(unheard_brokers=(2,)), "it is not known which other replicas are whole"),
+        (ProblemList(faults_left_out=1), "it is not known which other replicas are whole"),
+    ],
+)
+def test_rule_44_the_last_whole_copy_must_not_stop(reported: ProblemList, reason: str | None) -> None:
+    admin = admin_with(partition_info())
+    admin.describe_cluster.return_value = admin.describe_cluster()._replace(problems=reported)
+    assert [reason is not None and reason in each for each in reasons_not_to_stop(admin, 1)] == [True] * bool(reason)
 
 
 def test_an_unknown_broker_is_an_error() -> None:

@@ -1,0 +1,24 @@
+"""The problems of a cluster as one client may see them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ...proto.identifiers import NONE_ID
+from ...proto.problems_pb2 import ProblemReport
+
+HIDDEN: Final = "It concerns a topic that you may not describe. Ask a user who may."
+
+
+def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None) -> None:
+    """Removes all that tells of topics which the client may not describe. None: it may describe all.
+
+    The problem itself stays, or the cluster would look healthy. Its message goes, because it may name the topic.
+    """
+    if sees_topic is None:
+        return
+    for problem in (*report.problems, *report.events):
+        if problem.topic and not sees_topic(problem.topic):
+            problem.topic, problem.message = "", HIDDEN
+            problem.partition = problem.first_offset = problem.end_offset = NONE_ID

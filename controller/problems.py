@@ -1,0 +1,51 @@
+"""Joins the problems of a controller and those that brokers have sent into one report of bounded size. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from ..cluster.image import MetadataImage
+from ..cluster.problems import Problems
+from ..proto.identifiers import BrokerId
+from ..proto.problems import is_fault
+from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
+
+BROKERS_PROBLEMS_MAX: Final = 1_000
+"""Of all brokers together. Each gets an equal share, so that one with many problems does not hide the others."""
+BROKERS_EVENTS_MAX: Final = 200
+
+
+def forget_removed(own: Problems, image: MetadataImage) -> None:
+    """Ends the controller's problems with topics and brokers that no longer exist."""
+
+    def is_removed(problem: Problem) -> bool:
+        if problem.kind == ProblemKind.CONTROLLERS_BEHIND:  # that the image lacks them may be the problem
+            return False
+        if problem.topic and problem.topic not in image.topics:
+            return True
+        return problem.broker_id >= 0 and BrokerId(problem.broker_id) not in image.brokers
+
+    own.clear_where(is_removed)
+
+
+def cluster_report(own: Problems, brokers: Mapping[BrokerId, ProblemReport], image: MetadataImage) -> ProblemReport:
+    """The problems of the whole cluster (rule 44). `brokers` has the last report of each broker with a session."""
+    forget_removed(own, image)
+    report = ProblemReport()
+    report.CopyFrom(own.summary())
+    for broker_id, sent in sorted(brokers.items()):
+        if broker_id not in image.brokers:
+            continue
+        share = max(1, BROKERS_PROBLEMS_MAX // len(brokers))
+        faults_left_out = sum(is_fault(problem.kind) for problem in sent.problems[share:])
+        report.problems.extend(sent.problems[:share])
+        report.events.extend(sent.events[-max(1, BROKERS_EVENTS_MAX // len(brokers)) :])
+        report.faults_left_out += sent.faults_left_out + faults_left_out
+        report.notices_left_out += sent.notices_left_out + len(sent.problems[share:]) - faults_left_out
+    report.unheard_brokers.extend(
+        broker_id
+        for broker_id, broker in sorted(image.brokers.items())
+        if not broker.fenced and broker_id not in brokers
+    )
+    return report

@@ -1,0 +1,72 @@
+"""What the nodes report reaches the status: from the controller, or from the node itself."""
+
+from __future__ import annotations
+
+from klamm.client.network.problems import problem_list
+from klamm.client.operations.status.cluster_status import ClusterStatus
+from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts
+from klamm.client.structs import Problem, ProblemList
+from klamm.proto import problems_pb2 as pb
+from klamm.proto.broker_pb2 import DescribeClusterResponse
+from klamm.proto.controller_pb2 import DescribeQuorumResponse
+
+DAMAGED = Problem("damaged", "Offsets 5 to 9 are damaged.", "orders", 0, broker_id=2)
+
+
+def status(reported: ProblemList) -> ClusterStatus:
+    return ClusterStatus("c", "127.0.0.1:9192", 1, "controller-1", (), (), reported=reported)
+
+
+def sent(message: str, *, broker_id: int = -1, controller_id: int = -1) -> pb.Problem:
+    return pb.Problem(kind=pb.DAMAGED, message=message, broker_id=broker_id, controller_id=controller_id)
+
+
+def test_rule_44_a_fault_makes_the_cluster_unhealthy_and_is_named() -> None:
+    found = status(ProblemList(faults=(DAMAGED,)))
+    assert not found.healthy
+    assert found.problems == ["orders-0 on broker-2: Offsets 5 to 9 are damaged."]
+    assert found.to_json()["reported"]["faults"][0]["kind"] == "damaged"
+
+
+def test_rule_44_what_is_not_known_is_not_healthy() -> None:
+    assert "has not heard from broker-3 yet" in status(ProblemList(unheard_brokers=(3,))).problems[0]
+    assert status(ProblemList(faults_left_out=2)).problems == ["and 2 more problems"]
+    assert fault_counts("orders", ProblemList(faults_left_out=2)) == ["not known"]
+
+
+def test_a_long_list_is_cut() -> None:
+    lines = status(ProblemList(faults=(DAMAGED,) * (SHOWN_MAX + 1), faults_left_out=3)).problems
+    assert lines[SHOWN_MAX:] == ["and 4 more problems"]
+
+
+def test_records_that_were_set_aside_and_repairs_are_only_notes() -> None:
+    notice = Problem("set_aside", "They are kept.", "orders", 1, broker_id=1)
+    events = (
+        Problem("repaired", "Repaired.", "orders", 0, broker_id=2, time_ms=86_400_000),
+        Problem("file_rebuilt", "Written again.", controller_id=3, time_ms=2**62),
+    )
+    found = status(ProblemList(notices=(notice,), events=events))
+    assert found.healthy
+    assert found.notes == [
+        "orders-1 on broker-1: They are kept.",
+        "1970-01-02 00:00:00 UTC, orders-0 on broker-2: Repaired.",
+        "at an unknown time, controller-3: Written again.",
+    ]
+
+
+def test_what_a_node_says_itself_counts_instead_of_its_last_heartbeat() -> None:
+    collected = [sent("over", broker_id=1), sent("of 2", broker_id=2), sent("clock", broker_id=1, controller_id=1)]
+    active = DescribeQuorumResponse(
+        controller_id=1, problems=pb.ProblemReport(problems=collected, unheard_brokers=[3, 4])
+    )
+    standby = DescribeQuorumResponse(
+        controller_id=2, problems=pb.ProblemReport(problems=[sent("file", controller_id=2)])
+    )
+    brokers = [
+        DescribeClusterResponse(broker_id=1, own_problems=pb.ProblemReport()),
+        DescribeClusterResponse(broker_id=2),  # of an older version
+        DescribeClusterResponse(broker_id=3, own_problems=pb.ProblemReport(problems=[sent("new", broker_id=3)])),
+    ]
+    found = problem_list(active, brokers, [active, standby])
+    assert [fault.message for fault in found.faults] == ["file", "clock", "of 2", "new"]
+    assert found.unheard_brokers == (4,)

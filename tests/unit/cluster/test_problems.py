@@ -1,0 +1,62 @@
+"""A node's list of problems: what replaces what, and how it is bounded."""
+
+from __future__ import annotations
+
+from harness.fake_clock import FakeClock
+from klamm.cluster.problems import EVENTS_MAX, MESSAGE_LENGTH_MAX, PROBLEMS_MAX, Problems
+from klamm.cluster.process.monitoring.metrics import text_of
+from klamm.cluster.process.monitoring.problem_metrics import problem_families
+from klamm.proto.problems import is_fault, kind_name
+from klamm.proto.problems_pb2 import ProblemKind
+
+
+def test_a_repeated_report_replaces_the_first_and_keeps_its_time() -> None:
+    clock = FakeClock()
+    problems = Problems(clock, broker_id=2)
+    problems.report("orders", 0, ProblemKind.DAMAGED, "first")
+    first = problems.summary()
+    clock.advance(1_000)
+    problems.report("orders", 0, ProblemKind.DAMAGED, "first")
+    assert problems.summary() is first  # so no heartbeat carries it again
+    problems.report("orders", 0, ProblemKind.DAMAGED, "second", first_offset=5, end_offset=9)
+    (problem,) = problems.summary().problems
+    assert (problem.message, problem.broker_id, problem.end_offset) == ("second", 2, 9)
+    assert problem.time_ms == first.problems[0].time_ms
+    problems.clear("orders", 0, ProblemKind.CONFLICT)
+    assert problems.current() == [problem]
+    problems.clear("orders", 0, ProblemKind.DAMAGED)
+    assert not problems.summary().problems
+
+
+def test_rule_44_a_report_is_bounded_and_notices_never_push_out_a_fault() -> None:
+    problems = Problems(FakeClock(), broker_id=1)
+    for number in range(PROBLEMS_MAX):
+        problems.report("orders", number, ProblemKind.SET_ASIDE, "kept")
+        problems.note("orders", number, ProblemKind.REPAIRED, "repaired")
+    for number in range(PROBLEMS_MAX + 7):
+        problems.report("orders", number, ProblemKind.DAMAGED, "x" * 5_000)
+    report = problems.summary()
+    assert [(each.kind, len(each.message)) for each in report.problems] == [
+        (ProblemKind.DAMAGED, MESSAGE_LENGTH_MAX)
+    ] * PROBLEMS_MAX
+    assert (report.faults_left_out, report.notices_left_out) == (7, PROBLEMS_MAX)
+    assert [each.partition for each in report.events] == list(range(PROBLEMS_MAX - EVENTS_MAX, PROBLEMS_MAX))
+
+
+def test_a_kind_of_a_newer_version_has_a_name_and_is_a_fault() -> None:
+    assert (kind_name(ProblemKind.ValueType(31)), is_fault(31)) == ("unknown_problem", True)
+
+
+def test_metrics_count_all_problems_even_those_that_a_report_leaves_out() -> None:
+    problems = Problems(FakeClock(), broker_id=1)
+    for number in range(PROBLEMS_MAX + 1):
+        problems.report("orders", number, ProblemKind.DAMAGED, "damaged")
+    problems.report("orders", 0, ProblemKind.SET_ASIDE, "kept")
+    problems.note("orders", 0, ProblemKind.REPAIRED, "repaired")
+    lines = "".join(piece for family in problem_families("broker", problems) for piece in text_of(family)).splitlines()
+    assert {
+        f'klamm_broker_problems{{kind="damaged"}} {PROBLEMS_MAX + 1}',
+        'klamm_broker_problems{kind="conflict"} 0',
+        'klamm_broker_notices{kind="set_aside"} 1',
+        'klamm_broker_recoveries_total{kind="repaired"} 1',
+    } <= set(lines)

@@ -1,0 +1,42 @@
+"""The active controller joins its own problems and those of the brokers."""
+
+from __future__ import annotations
+
+from harness.fake_clock import FakeClock
+from harness.metadata_cluster import cluster_of
+from klamm.cluster.problems import PROBLEMS_MAX, Problems
+from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report
+from klamm.proto.identifiers import BrokerId
+from klamm.proto.problems_pb2 import ProblemKind, ProblemReport
+
+
+def report_of(broker_id: int, count: int) -> ProblemReport:
+    problems = Problems(FakeClock(), broker_id=broker_id)
+    for number in range(count):
+        problems.report("orders", number, ProblemKind.DAMAGED, "damaged")
+    return problems.summary()
+
+
+def test_rule_44_a_broker_that_serves_and_has_not_reported_is_named() -> None:
+    report = cluster_report(Problems(FakeClock()), {BrokerId(2): report_of(2, 1)}, cluster_of(1, 2, 3).image)
+    assert [problem.broker_id for problem in report.problems] == [2]
+    assert report.unheard_brokers == [1, 3]
+
+
+def test_every_broker_has_a_share_and_the_rest_is_counted() -> None:
+    ids = range(1, 21)
+    sent = {BrokerId(each): report_of(each, PROBLEMS_MAX + 5) for each in ids}
+    report = cluster_report(Problems(FakeClock()), sent, cluster_of(*ids).image)
+    assert len(report.problems) == BROKERS_PROBLEMS_MAX
+    assert {problem.broker_id for problem in report.problems} == set(ids)
+    assert len(report.problems) + report.faults_left_out == len(ids) * (PROBLEMS_MAX + 5)
+
+
+def test_problems_end_with_their_topic_and_their_broker() -> None:
+    own = Problems(FakeClock(), controller_id=1)
+    own.report("deleted", 0, ProblemKind.ELECTION_WAITS, "waits")
+    own.report("", -1, ProblemKind.CLOCK_OFF, "of a broker that was removed", broker_id=9)
+    own.report("", -1, ProblemKind.CLOCK_OFF, "stays", broker_id=1)
+    own.report("", -1, ProblemKind.CONTROLLERS_BEHIND, "stays, too", broker_id=9)
+    report = cluster_report(own, {BrokerId(1): ProblemReport(), BrokerId(9): report_of(9, 1)}, cluster_of(1).image)
+    assert [problem.message for problem in report.problems] == ["stays", "stays, too"]
