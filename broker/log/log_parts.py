@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from ...proto.identifiers import Offset
 from .aborted_transactions import AbortedTransactions
+from .damage import FoundDamage
 from .epoch_cache import EpochCache
 from .offset_gaps import OffsetGaps
 from .producer_snapshots import ProducerSnapshots
@@ -37,3 +38,4 @@ class LogParts(NamedTuple):
     is_cut: bool = False  # recovery removed more than one half-written batch
     epochs_owed: bool = False  # their checkpoint must be written before the next append
     epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync
+    damage: FoundDamage = FoundDamage()

@@ -35,6 +35,7 @@ from ...proto.records.batch import (
     set_offset_and_epoch,
 )
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
+from .damage import LogDamage
 from .errors import CorruptFileError, LogCorruptError
 from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
@@ -75,6 +76,7 @@ class PartitionLog:
         self.log_start_offset = parts.log_start_offset
         self.log_end_offset = parts.log_end_offset
         self.is_cut = parts.is_cut
+        self.damage = LogDamage(parts.damage)
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
         self.cleaned_to = Offset(0)

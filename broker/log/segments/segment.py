@@ -14,6 +14,7 @@ from ..log_config import LogConfig
 from ..offset_gaps import OffsetGaps
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
+from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
 from .time_index import TimeIndex
 
 logger = logging.getLogger(__name__)
@@ -25,7 +26,6 @@ TRANSACTION_INDEX_SUFFIX: Final = ".txnindex"
 DELETED_SUFFIX: Final = ".deleted"
 CLEANED_SUFFIX: Final = ".cleaned"
 SWAP_SUFFIX: Final = ".swap"
-RELATIVE_OFFSET_MAX: Final = 2**31 - 1
 _SCAN_BYTES: Final = 1 << 20
 _LARGE_BYTES: Final = 16 << 20
 

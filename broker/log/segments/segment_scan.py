@@ -1,0 +1,282 @@
+"""Checks the batches of a segment one by one, and goes on after damage with the next whole batch. Pure.
+
+The CRC covers a batch from its attributes on, and indirectly its length. The base offset is checked against the
+neighbours, the ends of the segment and the index, and the leader epoch against the epoch cache.
+
+In a compacted log, a batch may follow a gap. Then only the next batch shows whether its base offset is too high, and
+if the two overlap, both count as damaged: nobody can tell which of them is wrong.
+
+The value of a record may hold bytes that look like a batch. So a batch after damage counts only if a neighbour confirms
+it: the header of the damaged batch leads to it, or it leads to the next header or to the end of the segment.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from crc32c import crc32c
+
+from ....proto.records.batch import HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
+from ..epoch_cache import EpochCache
+
+RELATIVE_OFFSET_MAX: Final = 2**31 - 1
+UNREADABLE: Final = "the disk cannot read it"
+"""The reason of a range with a sector that gives an error."""
+MISSING: Final = "a segment is missing or too short"
+SECTOR_BYTES: Final = 512
+_WINDOW_BYTES: Final = 256 << 10
+_BAD_SECTORS_MAX: Final = 256
+"""After this many, the rest of the file counts as unreadable. A disk may take seconds to give up on each."""
+_PLAUSIBLE_BYTES: Final = 128 << 20
+"""A longer batch is read only if something confirms its length."""
+_CRC_START: Final = 21
+_MAGIC_AT: Final = 16
+_DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
+
+
+@dataclass(frozen=True, slots=True)
+class DamagedRange:
+    """Offsets that a log should hold and cannot serve, and the bytes that stand in their place.
+
+    Records that are missing after the last batch of a segment belong to that segment, even if they once were in the
+    next ones. Then both positions are its size.
+    """
+
+    first_offset: int  # where the last whole batch before it ends
+    end_offset: int  # where the next whole batch begins, or the segment should end
+    segment: int  # its base offset
+    position: int
+    end_position: int
+    reason: str  # a clause, such as "its CRC is wrong"
+
+
+class WholeBatch(NamedTuple):
+    """A batch that has passed every check."""
+
+    position: int
+    header: RecordBatchHeader
+
+
+def is_damage(error: OSError) -> bool:
+    """True if this error of a read means that the data is gone, and not that the process lacks something."""
+    return error.errno in _DAMAGE_ERRORS
+
+
+class SegmentScan:
+    """One pass over the file of a segment. It raises OSError only for failures that are no damage (`is_damage`)."""
+
+    def __init__(
+        self,
+        pread: Callable[[int, int], bytes],
+        size: int,
+        *,
+        base_offset: int,
+        end_offset: int | None,
+        gaps: bool,
+        epochs: EpochCache | None = None,
+        indexed: Mapping[int, int] | None = None,
+    ) -> None:
+        """`pread` takes position and size. `end_offset` is where the segment should end; None if that is unknown, as
+        for the last segment after a start. `gaps`: the log was compacted. `epochs` must be known to be right. `indexed`
+        has last offsets by position, from the offset index.
+        """
+        self._pread = pread
+        self._size = size
+        self._base_offset = base_offset
+        self._end_offset = end_offset
+        self._limit = base_offset + RELATIVE_OFFSET_MAX + 1 if end_offset is None else end_offset
+        self._gaps = gaps
+        self._epochs = epochs
+        self._indexed = indexed if gaps else None  # without gaps, the neighbours leave no doubt
+        self._data = b""
+        self._data_position = 0
+        self._readable = size  # the file ends here, or nothing more can be read
+        self._bad_sectors: set[int] = set()
+
+    def run(self, position: int = 0, offset: int | None = None) -> Iterator[WholeBatch | DamagedRange]:
+        """Yields whole batches and damaged ranges in order, from the batch at `position` on, which follows `offset`.
+
+        If the end offset is unknown and no whole batch follows the damage, the last range has no offsets: its end
+        offset is its first one.
+        """
+        expected = self._base_offset if offset is None else offset
+        while position < self._size:
+            header, flaw = self._check(position, expected)
+            suspect = position
+            if header is not None and self._gaps:
+                flaw, suspect = self._doubt(position, header, expected)
+            if header is not None and not flaw:
+                yield WholeBatch(position, header)
+                position, expected = position + header.size_bytes, header.next_offset
+                continue
+            end_position, end_offset = self._next_whole(suspect, expected)
+            if self._touches_bad_sector(position, end_position):
+                flaw = UNREADABLE
+            yield DamagedRange(expected, end_offset, self._base_offset, position, end_position, flaw)
+            position, expected = end_position, end_offset
+        end = self._end_offset
+        # A batch that is too far away for the relative offsets of one segment begins the next, after a gap.
+        if end is not None and expected < end and not (self._gaps and end - expected > RELATIVE_OFFSET_MAX // 2):
+            yield DamagedRange(expected, end, self._base_offset, self._size, self._size, MISSING)
+
+    def read(self, position: int, size: int) -> bytes:
+        """Returns bytes of the file, with zeros for unreadable sectors; fewer if it ends early."""
+        at = position - self._data_position
+        if at < 0 or at + size > len(self._data):
+            self._data, self._data_position, at = self._load(position, max(size, _WINDOW_BYTES)), position, 0
+        return self._data[at : at + size]
+
+    # -- one batch
+
+    def _header(self, position: int) -> RecordBatchHeader | None:
+        data = self.read(position, HEADER_SIZE)
+        return parse_header(data) if len(data) == HEADER_SIZE else None
+
+    def _check(self, position: int, expected: int) -> tuple[RecordBatchHeader | None, str]:
+        """Returns the header of a batch that is whole and may follow `expected`; or None and the reason."""
+        header = self._header(position)
+        if header is None:
+            return None, "the file ends too early"
+        flaw = self._flaw_in_bytes(position, header)
+        if flaw:
+            return None, flaw
+        base_offset, epoch = header.base_offset, header.partition_leader_epoch
+        if base_offset != expected and not (self._gaps and base_offset > expected):
+            return None, f"its base offset is {base_offset}, not {expected}"
+        if header.next_offset > self._limit:
+            return None, f"its base offset is {base_offset}, and the segment ends at {self._limit}"
+        known = None if self._epochs is None else self._epochs.epoch_for_offset(base_offset)
+        if known is not None and epoch != known:
+            return None, f"its leader epoch is {epoch}, not {known}"
+        return (header, "") if epoch >= 0 else (None, f"its leader epoch is {epoch}")
+
+    def _flaw_in_bytes(self, position: int, header: RecordBatchHeader) -> str:
+        size = header.size_bytes
+        end = position + size
+        if header.magic != MAGIC_V2 or size < HEADER_SIZE or end > self._size or header.last_offset_delta < 0:
+            return "it is not a record batch"
+        if size > _PLAUSIBLE_BYTES and not self._leads_on(position, header):
+            return f"its length is {size}"
+        crc = 0
+        for at in range(position + _CRC_START, end, _WINDOW_BYTES):
+            crc = crc32c(self.read(at, min(_WINDOW_BYTES, end - at)), crc)
+        if self._touches_bad_sector(position, end):
+            return UNREADABLE
+        if end > self._readable:
+            return "the file ends too early"
+        return "" if crc == header.crc else "its CRC is wrong"
+
+    def _doubt(self, position: int, header: RecordBatchHeader, expected: int) -> tuple[str, int]:
+        """For a compacted log: returns why the base offset of a whole batch may be wrong, or "", and the position of
+        the last batch in doubt.
+        """
+        base_offset, end = header.base_offset, position + header.size_bytes
+        indexed = None if self._indexed is None else self._indexed.get(position)
+        if base_offset == expected and indexed in (None, header.last_offset):
+            return "", position
+        following = self._header(end)
+        if end == self._size and self._end_offset is not None:
+            # The segment may also have lost its end. But it is unlikely that just one bit makes the difference then.
+            fitting = self._end_offset - header.last_offset_delta - 1
+            if (fitting ^ base_offset).bit_count() == 1:
+                return f"its base offset is {base_offset}, not {fitting}", position
+            return "", position
+        if following is not None and following.base_offset < header.next_offset:
+            if base_offset > expected and not self._flaw_in_bytes(end, following):
+                return f"its offsets overlap those of the next batch, which begins at {following.base_offset}", end
+        elif indexed is not None and indexed != header.last_offset:
+            limit = self._limit if following is None else following.base_offset
+            if expected + header.last_offset_delta <= indexed < limit:
+                return f"it ends with offset {header.last_offset}, and the index says {indexed}", position
+        return "", position
+
+    # -- after damage
+
+    def _next_whole(self, damaged: int, expected: int) -> tuple[int, int]:
+        """Returns (position, base offset) of the first whole batch after the one at `damaged`, or the segment's end."""
+        header = self._header(damaged)
+        if header is not None and header.size_bytes >= HEADER_SIZE:
+            position = damaged + header.size_bytes
+            follows = None if self._gaps else expected + header.last_offset_delta + 1
+            found = self._confirmed(position, expected, follows)
+            # Otherwise a wrong length may have led past whole batches by chance.
+            if found is not None and follows in (None, found):
+                return position, found
+        for position in self._candidates(damaged + HEADER_SIZE):
+            found = self._confirmed(position, expected, None)
+            if found is not None:
+                return position, found
+        return self._size, expected if self._end_offset is None else self._end_offset
+
+    def _confirmed(self, position: int, after: int, follows: int | None) -> int | None:
+        """Returns the base offset of the batch at `position`, if it is whole, lies past `after`, and either begins at
+        `follows` or leads on.
+        """
+        header = self._header(position)
+        if header is None or header.base_offset <= after or header.size_bytes < HEADER_SIZE:
+            return None
+        if header.base_offset != follows and not self._leads_on(position, header):
+            return None
+        return header.base_offset if self._check(position, header.base_offset)[0] is not None else None
+
+    def _leads_on(self, position: int, header: RecordBatchHeader) -> bool:
+        """True if the next header, or the end of the segment, is where this header says."""
+        end = position + header.size_bytes
+        following = self._header(end)
+        if following is None:  # the rest may be a half-written batch, or the file may have lost its end
+            return end <= self._size
+        if self._gaps:
+            return following.magic == MAGIC_V2 and header.next_offset <= following.base_offset < self._limit
+        return following.base_offset == header.next_offset
+
+    def _candidates(self, position: int) -> Iterator[int]:
+        """Yields the positions from this one on that have the magic byte and the upper half of a possible offset."""
+        halves = {(offset >> 32).to_bytes(4, "big") for offset in (self._base_offset, self._limit - 1)}
+        pattern = re.compile(b"\x02(?<=(?:%b).{13})" % b"|".join(map(re.escape, sorted(halves))), re.DOTALL)
+        while position + HEADER_SIZE <= self._readable:
+            for match in pattern.finditer(self.read(position, _WINDOW_BYTES), _MAGIC_AT):
+                yield position + match.start() - _MAGIC_AT
+            position += _WINDOW_BYTES - _MAGIC_AT
+
+    # -- the file
+
+    def _load(self, position: int, size: int) -> bytes:
+        size = min(size, self._readable - position)
+        if size <= 0:
+            return b""
+        try:
+            data = self._pread(position, size)
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            data = b"" if error.errno == errno.ENOENT else self._load_by_sector(position, position + size)
+        if len(data) < size:
+            self._readable = position + len(data)
+        return data
+
+    def _load_by_sector(self, position: int, end: int) -> bytes:
+        data = bytearray()
+        while position < end and len(self._bad_sectors) < _BAD_SECTORS_MAX:
+            sector, size = position // SECTOR_BYTES, min(SECTOR_BYTES - position % SECTOR_BYTES, end - position)
+            try:
+                part = bytes(size) if sector in self._bad_sectors else self._pread(position, size)
+            except OSError as error:
+                if not is_damage(error):
+                    raise
+                self._bad_sectors.add(sector)
+                part = bytes(size)
+            data += part
+            if len(part) < size:
+                break
+            position += size
+        return bytes(data)
+
+    def _touches_bad_sector(self, position: int, end: int) -> bool:
+        if not self._bad_sectors:
+            return False
+        first, last = position // SECTOR_BYTES, (end - 1) // SECTOR_BYTES
+        return any(first <= sector <= last for sector in self._bad_sectors)
