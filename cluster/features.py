@@ -16,10 +16,13 @@ CONTROLLERS_CHANGEABLE_LEVEL: Final = 26
 """From this level on, controllers can be added and removed (KIP-853)."""
 WORKERS_LEVEL: Final = 27
 """From this level on, the controllers know which brokers are workers of another one."""
+LOGS_COMPARED_LEVEL: Final = 28
+"""From this level on, the controllers compare the logs of restarted replicas, decide conflicts between replicas, and
+record unclean elections."""
 METADATA_LEVEL_MIN: Final = 24
 """4.0-IV2 in Apache Kafka. Brokers are not told of lower levels, so clients see this one instead."""
-METADATA_LEVEL_MAX: Final = 27
-"""4.1-IV1 in Apache Kafka; the newest level of this version of Klamm."""
+METADATA_LEVEL_MAX: Final = 28
+"""4.2-IV0 in Apache Kafka; the newest level of this version of Klamm."""
 
 
 def shown_level(metadata_version: int) -> int:

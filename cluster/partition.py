@@ -26,6 +26,8 @@ class LeaderRecoveryState(IntEnum):
 
 FIRST_LEADER_EPOCH: Final = LeaderEpoch(0)
 """New partitions begin with it as long as no topic was deleted."""
+NO_LEADER_EPOCH: Final = LeaderEpoch(NONE_ID)
+"""Below every leader epoch."""
 _RECOVERY_STATES: Final = {int(state): state for state in LeaderRecoveryState}
 
 
@@ -48,6 +50,16 @@ class PartitionImage:
     last_known_leader: BrokerId | None = None  # set only while there is no leader and nobody eligible
     empty_replicas: tuple[BrokerId, ...] = ()  # began with an empty log and were not in the ISR since
     first_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH  # that of its creation
+    unclean_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
+    """The newest leader epoch that began with an unclean election that somebody asked for, by the command or with
+    unclean.leader.election.enable. Committed records of older epochs may be given up. Kept from metadata.version 28 on.
+    """
+    uncompared_replicas: tuple[BrokerId, ...] = ()
+    """They were absent when a leader was elected by comparing logs, and were not in the ISR since. Their records may be
+    committed although their high watermarks, which are stored only now and then, do not say so."""
+    conflicting_replicas: tuple[BrokerId, ...] = ()
+    """They hold committed records that the leader lacks, and no election can mend that without a loss. They do not
+    follow until an unclean election has chosen a side."""
 
     @property
     def topic_id_partition(self) -> TopicIdPartition:
@@ -73,6 +85,14 @@ class PartitionImage:
     def recovering(self) -> bool:
         """True after an unclean election, until the leader reports that it has recovered."""
         return self.leader_recovery_state is LeaderRecoveryState.RECOVERING
+
+    def must_keep_log(self, replica: BrokerId) -> bool:
+        """True if this follower must not truncate any record, not even above its high watermark.
+
+        If the leader asks for that, it stops following and sends a ReplicaConflictCommand. It follows again when the
+        leader epoch changes, or when this becomes False, which may happen in the same leader epoch.
+        """
+        return replica in self.uncompared_replicas or replica in self.conflicting_replicas
 
     def __str__(self) -> str:
         leader = "none" if self.leader is None else self.leader
@@ -100,6 +120,11 @@ class PartitionImage:
             last_known_leader=None if record.last_known_leader == NONE_ID else BrokerId(record.last_known_leader),
             empty_replicas=broker_ids(record.empty_replicas),
             first_leader_epoch=LeaderEpoch(record.first_leader_epoch),
+            unclean_leader_epoch=(
+                LeaderEpoch(record.unclean_leader_epoch) if record.HasField("unclean_leader_epoch") else NO_LEADER_EPOCH
+            ),
+            uncompared_replicas=broker_ids(record.uncompared_replicas),
+            conflicting_replicas=broker_ids(record.conflicting_replicas),
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
@@ -128,6 +153,12 @@ class PartitionImage:
             partition.empty_replicas.extend(self.empty_replicas)
         if self.first_leader_epoch:
             partition.first_leader_epoch = self.first_leader_epoch
+        if self.unclean_leader_epoch != NO_LEADER_EPOCH:
+            partition.unclean_leader_epoch = self.unclean_leader_epoch
+        if self.uncompared_replicas:
+            partition.uncompared_replicas.extend(self.uncompared_replicas)
+        if self.conflicting_replicas:
+            partition.conflicting_replicas.extend(self.conflicting_replicas)
         return record
 
     def check(self) -> None:

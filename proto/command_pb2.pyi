@@ -95,6 +95,7 @@ class Command(_message.Message):
     SET_BROKER_MAINTENANCE_FIELD_NUMBER: _builtins.int
     ADD_CONTROLLER_FIELD_NUMBER: _builtins.int
     REMOVE_CONTROLLER_FIELD_NUMBER: _builtins.int
+    REPLICA_CONFLICT_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes, chosen by who asks; the same id is carried out once"""
     time_ms: _builtins.int
@@ -162,6 +163,8 @@ class Command(_message.Message):
 
     @_builtins.property
     def remove_controller(self) -> Global___RemoveControllerCommand: ...
+    @_builtins.property
+    def replica_conflict(self) -> Global___ReplicaConflictCommand: ...
     def __init__(
         self,
         *,
@@ -197,12 +200,13 @@ class Command(_message.Message):
         set_broker_maintenance: Global___SetBrokerMaintenanceCommand | None = ...,
         add_controller: Global___AddControllerCommand | None = ...,
         remove_controller: Global___RemoveControllerCommand | None = ...,
+        replica_conflict: Global___ReplicaConflictCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -824,6 +828,120 @@ class ReplicaFailedResult(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaFailedResult: _TypeAlias = ReplicaFailedResult  # noqa: Y015
+
+@_typing.final
+class ReplicaLog(_message.Message):
+    """What is needed to compare the log of a replica with another one."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPOCHS_FIELD_NUMBER: _builtins.int
+    EPOCH_START_OFFSETS_FIELD_NUMBER: _builtins.int
+    LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
+    LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
+    HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
+    GAPS_END_OFFSET_FIELD_NUMBER: _builtins.int
+    log_start_offset: _builtins.int
+    log_end_offset: _builtins.int
+    high_watermark: _builtins.int
+    gaps_end_offset: _builtins.int
+    """below it, compaction may have hidden where an epoch began"""
+    @_builtins.property
+    def epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the newest entries of its leader epoch cache, oldest first"""
+
+    @_builtins.property
+    def epoch_start_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """one for each of `epochs`"""
+
+    def __init__(
+        self,
+        *,
+        epochs: _abc.Iterable[_builtins.int] | None = ...,
+        epoch_start_offsets: _abc.Iterable[_builtins.int] | None = ...,
+        log_start_offset: _builtins.int = ...,
+        log_end_offset: _builtins.int = ...,
+        high_watermark: _builtins.int = ...,
+        gaps_end_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch_start_offsets", b"epoch_start_offsets", "epochs", b"epochs", "gaps_end_offset", b"gaps_end_offset", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicaLog: _TypeAlias = ReplicaLog  # noqa: Y015
+
+@_typing.final
+class ConflictingReplica(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    LOG_FIELD_NUMBER: _builtins.int
+    DIVERGING_OFFSET_FIELD_NUMBER: _builtins.int
+    LEADER_HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    leader_epoch: _builtins.int
+    """of the leader that it stopped following; a newer one makes this void"""
+    diverging_offset: _builtins.int
+    """The follower was asked to give up its records from this offset on. Absent: not for a divergence of the logs."""
+    leader_high_watermark: _builtins.int
+    """as in the response that the follower refused"""
+    @_builtins.property
+    def log(self) -> Global___ReplicaLog: ...
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+        log: Global___ReplicaLog | None = ...,
+        diverging_offset: _builtins.int | None = ...,
+        leader_high_watermark: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_diverging_offset", b"_diverging_offset", "diverging_offset", b"diverging_offset", "log", b"log"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_diverging_offset", b"_diverging_offset", "diverging_offset", b"diverging_offset", "leader_epoch", b"leader_epoch", "leader_high_watermark", b"leader_high_watermark", "log", b"log", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__diverging_offset: _TypeAlias = _typing.Literal["diverging_offset"]  # noqa: Y015
+    _WhichOneofArgType__diverging_offset: _TypeAlias = _typing.Literal["_diverging_offset", b"_diverging_offset"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__diverging_offset) -> _WhichOneofReturnType__diverging_offset | None: ...
+
+Global___ConflictingReplica: _TypeAlias = ConflictingReplica  # noqa: Y015
+
+@_typing.final
+class ReplicaConflictCommand(_message.Message):
+    """The sender has stopped following, because it would have to delete records that are, or may be, committed. The answer
+    is in the metadata: a new leader epoch, or the sender in `conflicting_replicas`, or no longer in `uncompared_replicas`.
+    So it is sent once for each leader epoch. Only from metadata.version 28 on.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    broker_epoch: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConflictingReplica]: ...
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        broker_epoch: _builtins.int = ...,
+        partitions: _abc.Iterable[Global___ConflictingReplica] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicaConflictCommand: _TypeAlias = ReplicaConflictCommand  # noqa: Y015
 
 @_typing.final
 class AllocateProducerIdsCommand(_message.Message):

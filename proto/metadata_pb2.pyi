@@ -249,6 +249,9 @@ class PartitionRecord(_message.Message):
     LAST_KNOWN_LEADER_FIELD_NUMBER: _builtins.int
     EMPTY_REPLICAS_FIELD_NUMBER: _builtins.int
     FIRST_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
+    CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader: _builtins.int
@@ -262,6 +265,8 @@ class PartitionRecord(_message.Message):
     """-1: none; who may lead when ISR and ELR are empty (KIP-966)"""
     first_leader_epoch: _builtins.int
     """that of its creation; later leaders have higher ones"""
+    unclean_leader_epoch: _builtins.int
+    """From metadata.version 28 on. cluster/partition.py explains them."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """in order of preference"""
@@ -286,6 +291,10 @@ class PartitionRecord(_message.Message):
     def empty_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """began with an empty log and were not in the ISR since"""
 
+    @_builtins.property
+    def uncompared_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def conflicting_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -304,12 +313,17 @@ class PartitionRecord(_message.Message):
         last_known_leader: _builtins.int = ...,
         empty_replicas: _abc.Iterable[_builtins.int] | None = ...,
         first_leader_epoch: _builtins.int = ...,
+        unclean_leader_epoch: _builtins.int | None = ...,
+        uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "conflicting_replicas", b"conflicting_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id", "unclean_leader_epoch", b"unclean_leader_epoch", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__unclean_leader_epoch: _TypeAlias = _typing.Literal["unclean_leader_epoch"]  # noqa: Y015
+    _WhichOneofArgType__unclean_leader_epoch: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unclean_leader_epoch) -> _WhichOneofReturnType__unclean_leader_epoch | None: ...
 
 Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
 

@@ -45,7 +45,11 @@ be able to read the voters in the log of the quorum."""
 WORKERS_KNOWN: Final = 8
 """The registration of a broker says whose worker it is."""
 
-CURRENT: Final = 8
+LOGS_COMPARED: Final = 9
+"""A restarted replica is elected only after the logs were compared. Partitions remember unclean elections, and
+conflicts between their replicas."""
+
+CURRENT: Final = 9
 
 LEVEL_OF_VERSION_0: Final = 19
 """The level of `metadata.version` for version 0; each next version has the next level."""

@@ -25,7 +25,7 @@ from ...proto import command_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
 from ...proto.metadata_pb2 import MetadataRecord
-from .decision_version import REASSIGNMENTS_ENDED_BY_ELECTIONS
+from .decision_version import LOGS_COMPARED, REASSIGNMENTS_ENDED_BY_ELECTIONS
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
@@ -143,13 +143,15 @@ class PartitionChange:
         # The new epoch stops a removed replica from fetching, and the leader from counting it.
         removed = not set(old.replicas) <= set(target.replicas)
         bump = target.leader != old.leader or removed or self.new_leader_epoch
+        leader_epoch = LeaderEpoch(old.leader_epoch + bump)
+        is_unclean = target.is_unclean and self.version >= LOGS_COMPARED
         return PartitionImage(
             topic_id=old.topic_id,
             partition=old.partition,
             replicas=target.replicas,
             isr=target.isr,
             leader=target.leader,
-            leader_epoch=LeaderEpoch(old.leader_epoch + bump),
+            leader_epoch=leader_epoch,
             partition_epoch=PartitionEpoch(old.partition_epoch + 1),
             adding_replicas=target.adding_replicas,
             removing_replicas=target.removing_replicas,
@@ -159,6 +161,7 @@ class PartitionChange:
             last_known_leader=last_known_leader,
             empty_replicas=empty_replicas,
             first_leader_epoch=old.first_leader_epoch,
+            unclean_leader_epoch=leader_epoch if is_unclean else old.unclean_leader_epoch,
         )
 
     def _set_elr(self, target: _Target) -> None:
@@ -227,6 +230,7 @@ class PartitionChange:
                 target.isr = (replica,)
                 target.eligible_leader_replicas = ()
                 target.leader_recovery_state = LeaderRecoveryState.RECOVERING
+                target.is_unclean = True
                 return
 
     def _is_empty(self, replica: BrokerId) -> bool:
@@ -252,6 +256,7 @@ class _Target:
     target_replicas: tuple[BrokerId, ...]
     leader_recovery_state: LeaderRecoveryState
     eligible_leader_replicas: tuple[BrokerId, ...] = ()
+    is_unclean: bool = False  # the leader comes from an unclean election
 
     def complete_reassignment(self) -> None:
         """Completes the reassignment if every target replica is in the ISR (KIP-455)."""

@@ -40,6 +40,7 @@ from .limits import COMMAND_BYTES_MAX, REQUEST_ID_LENGTH_MAX
 from .partitions import decide_create_partitions
 from .reassignment import decide_alter_partition_reassignments
 from .remembered_responses import RememberedResponses
+from .replica_conflict import decide_replica_conflict
 from .replica_failed import decide_replica_failed
 from .result import ControllerResult, refused
 from .security import (
@@ -96,6 +97,9 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     ),
     "replica_failed": lambda image, command: decide_replica_failed(
         image, command.replica_failed, command.decision_version
+    ),
+    "replica_conflict": lambda image, command: decide_replica_conflict(
+        image, command.replica_conflict, command.decision_version
     ),
     "allocate_producer_ids": lambda image, command: decide_allocate_producer_ids(image, command.allocate_producer_ids),
     "create_acls": lambda image, command: decide_create_acls(image, command.create_acls, command.decision_version),

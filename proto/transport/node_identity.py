@@ -76,7 +76,14 @@ NOBODY: Final = -1
 """In place of an id: no certificate is good for this message."""
 
 COMMANDS_OF_BROKERS: Final = frozenset(
-    {"register_broker", "controlled_shutdown", "alter_partition", "allocate_producer_ids", "replica_failed"}
+    {
+        "register_broker",
+        "controlled_shutdown",
+        "alter_partition",
+        "allocate_producer_ids",
+        "replica_failed",
+        "replica_conflict",
+    }
 )
 """A broker sends these for itself, and names itself in them."""
 COMMANDS_OF_USERS: Final = frozenset(

@@ -123,6 +123,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "alter_partition",
         "allocate_producer_ids",
         "replica_failed",
+        "replica_conflict",
     }
     assert listed | own == {field.name for field in pb.Command.DESCRIPTOR.oneofs_by_name["command"].fields}
     image = image_with(Operation.ALL, ResourceType.TOPIC, "*")

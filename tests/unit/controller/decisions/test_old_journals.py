@@ -38,6 +38,7 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
         "alter_client_quotas",
         "update_features",
         "set_broker_maintenance",
+        "replica_conflict",
         # Changes of the quorum itself, which are never in the metadata log.
         "add_controller",
         "remove_controller",
