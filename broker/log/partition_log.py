@@ -76,6 +76,9 @@ class PartitionLog:
         self.log_start_offset = parts.log_start_offset
         self.log_end_offset = parts.log_end_offset
         self.is_cut = parts.is_cut
+        # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
+        # the log end up to it were committed, and only other replicas can have them (rule 40).
+        self.missing_up_to = Offset(0)
         self.damage = LogDamage(parts.damage)
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile

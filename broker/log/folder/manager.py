@@ -331,6 +331,9 @@ class LogManager:
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
                     if on_progress is not None:
                         on_progress(number, len(found))
+        for log in self.logs.values():
+            if (committed := known.high_watermarks.get(log.topic_partition, Offset(0))) > log.log_end_offset:
+                log.missing_up_to = committed
         self._take_cleaned(known)
         self._check_nothing_is_missing(known)
         logger.info(
