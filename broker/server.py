@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 
 import grpc.aio
 
+from ..cluster.confirmed_clock import ConfirmedClock
 from ..cluster.image import Endpoint, MetadataImage
 from ..cluster.process.file_system import FileSystem, RealFileSystem
 from ..cluster.process.held_port import hold_port, release_port
@@ -131,7 +132,7 @@ class BrokerServer:
         self._may_register = may_register
         self._workers = Workers(config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost)
         self._left_logs_open = False
-        self._clock = SystemClock()
+        self._clock = ConfirmedClock(SystemClock(), settle_ms=config.retention_check_interval_ms)
         self._stop = asyncio.Event()
         self._failure: Exception | None = None
         self._claim: FolderClaim | None = None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ..cluster.clock_comparison import SKEW_MAX_MS
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.security.authorization import Authorization
 from ..cluster.settings.config_errors import ConfigErrors
@@ -170,6 +171,13 @@ class ControllerConfig:
         parse_int(minimum=0, maximum=3_600_000),
         "How long after its connection broke a broker is fenced, unless it reconnects first. If its port for other "
         "nodes refuses connections too, it is fenced at once.",
+    )
+    clock_skew_max_ms: int = setting(
+        "clock.skew.max.ms",
+        SKEW_MAX_MS,
+        parse_int(minimum=1_000),
+        "How far a node's clock may be from those of most nodes. Beyond that, the status warns, and the broker deletes "
+        "nothing by time.",
     )
     raft: RaftConfig = section(QuorumConfig)
     metadata_tail_records_max: int = setting(

@@ -32,6 +32,7 @@ from .hand_over import leave_during_maintenance
 from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
+from .node_clocks import NodeClocks
 from .quorum_search import find_quorum
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -93,7 +94,15 @@ class ControllerServer:
         self._server = controller_server(config.network, connections_max=node_connections_max())
         self._health = add_standard_services(self._server, _SERVICES)
         self._machine = MetadataStateMachine(MetadataLog(records_max=config.metadata_tail_records_max))
-        self._transport = GrpcRaftTransport(network=config.network)
+        clocks = NodeClocks(
+            config.node_id,
+            clock,
+            self._problems,
+            skew_max_ms=config.clock_skew_max_ms,
+            image=lambda: self._machine.image,
+            voters=lambda: self.voters,
+        )
+        self._transport = GrpcRaftTransport(network=config.network, clocks=clocks)
         voters, self._own, self._bootstrap = _way_to_quorum(config, file_system)
         self._raft = RaftNode(
             node_id=config.node_id,
@@ -113,6 +122,7 @@ class ControllerServer:
             machine=self._machine,
             session_timeout_ms=config.session_timeout_ms,
             crash_grace_ms=config.crash_grace_ms,
+            clocks=clocks,
             is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
         )

@@ -117,7 +117,7 @@ class ControllerService(ControllerServicer):
         reader = asyncio.create_task(self._sessions.read(stream, request_iterator))
         try:
             while (response := await stream.next_response()) is not None:
-                yield response
+                yield self._sessions.stamped(stream, response)
         finally:
             reader.cancel()
             self._sessions.closed(stream)

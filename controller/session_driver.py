@@ -22,6 +22,7 @@ from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
 from ..proto.transport.cancellation import end_tasks
+from .node_clocks import NodeClocks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
     BrokerSessions,
@@ -91,10 +92,12 @@ class SessionDriver:
         crash_grace_ms: int,
         is_port_closed: Callable[[Endpoint], Awaitable[bool]],
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
+        clocks: NodeClocks | None = None,
     ) -> None:
         """`controllers` are those that brokers should know, if they can be others than in the configuration."""
         self._is_port_closed = is_port_closed
         self._controllers = controllers
+        self._clocks = clocks
         self._clock = clock
         self._machine = machine
         self._session_timeout_ms = session_timeout_ms
@@ -120,6 +123,8 @@ class SessionDriver:
         """This controller is no longer active: all streams end, so that brokers look for the next active one."""
         self._proposer = None
         self._sessions.resigned()
+        if self._clocks is not None:
+            self._clocks.resigned()
         self._current.clear()
         self.full_brokers = frozenset()
         if self._timer is not None:
@@ -166,6 +171,16 @@ class SessionDriver:
                 self._heartbeat(stream, heartbeat)
         finally:
             stream.end()
+
+    def stamped(self, stream: SessionStream, response: BrokerHeartbeatResponse) -> BrokerHeartbeatResponse:
+        """Adds what the broker needs to check its clock (rule 42). Call it at the moment of sending."""
+        if self._clocks is None or stream.heartbeat is None:
+            return response
+        stamp = self._clocks.stamp("broker", stream.heartbeat.broker_id)
+        verdict = None if self._proposer is None else self._clocks.compare()
+        stamped = BrokerHeartbeatResponse(clock=stamp, clock_verdict=verdict)
+        stamped.MergeFrom(response)
+        return stamped
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
         """A broker's heartbeats are late, but its process runs."""
@@ -226,6 +241,8 @@ class SessionDriver:
         if heartbeat.HasField("problems"):
             stream.problems = heartbeat.problems
         self._current[broker_id] = stream
+        if self._clocks is not None:
+            self._clocks.received("broker", broker_id, heartbeat.clock if heartbeat.HasField("clock") else None)
         if heartbeat.disk.crowded != (broker_id in self.full_brokers):
             self.full_brokers = self.full_brokers ^ {broker_id}
         self._act()
@@ -247,6 +264,8 @@ class SessionDriver:
 
     def _tick(self) -> None:
         self._act()
+        if self._clocks is not None and not self._current:  # otherwise each response compares them
+            self._clocks.compare()
         self._timer = asyncio.get_running_loop().call_later(self._tick_interval_ms / 1000, self._tick)
 
     def _act_after(self, wait_ms: int) -> None:

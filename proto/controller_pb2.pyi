@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from klamm.proto import clock_pb2 as _clock_pb2
 from klamm.proto import problems_pb2 as _problems_pb2
 import builtins as _builtins
 import sys
@@ -54,6 +55,7 @@ class BrokerHeartbeat(_message.Message):
     WANT_SHUTDOWN_FIELD_NUMBER: _builtins.int
     WANT_FENCE_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
+    CLOCK_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_end_offset: _builtins.int
@@ -68,6 +70,8 @@ class BrokerHeartbeat(_message.Message):
     def disk(self) -> Global___BrokerDisk:
         """absent: not known"""
 
+    @_builtins.property
+    def clock(self) -> _clock_pb2.ClockStamp: ...
     def __init__(
         self,
         *,
@@ -78,10 +82,11 @@ class BrokerHeartbeat(_message.Message):
         want_shutdown: _builtins.bool = ...,
         want_fence: _builtins.bool = ...,
         disk: Global___BrokerDisk | None = ...,
+        clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "problems", b"problems"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk", b"disk", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -170,6 +175,8 @@ class BrokerHeartbeatResponse(_message.Message):
     SESSION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     FULL_BROKERS_FIELD_NUMBER: _builtins.int
     CONTROLLERS_FIELD_NUMBER: _builtins.int
+    CLOCK_FIELD_NUMBER: _builtins.int
+    CLOCK_VERDICT_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     """NOT_CONTROLLER, STALE_BROKER_EPOCH, BROKER_ID_NOT_REGISTERED, 0"""
     active_controller_id: _builtins.int
@@ -186,6 +193,12 @@ class BrokerHeartbeatResponse(_message.Message):
     def controllers(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuorumNode]:
         """once they can change (KIP-853), so that brokers find the new ones"""
 
+    @_builtins.property
+    def clock(self) -> _clock_pb2.ClockStamp: ...
+    @_builtins.property
+    def clock_verdict(self) -> _clock_pb2.ClockVerdict:
+        """absent if the controller has just resigned"""
+
     def __init__(
         self,
         *,
@@ -197,10 +210,12 @@ class BrokerHeartbeatResponse(_message.Message):
         session_timeout_ms: _builtins.int = ...,
         full_brokers: _abc.Iterable[_builtins.int] | None = ...,
         controllers: _abc.Iterable[Global___QuorumNode] | None = ...,
+        clock: _clock_pb2.ClockStamp | None = ...,
+        clock_verdict: _clock_pb2.ClockVerdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "clock_verdict", b"clock_verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "controllers", b"controllers", "error_code", b"error_code", "full_brokers", b"full_brokers", "is_caught_up", b"is_caught_up", "is_fenced", b"is_fenced", "session_timeout_ms", b"session_timeout_ms", "should_shut_down", b"should_shut_down"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "clock", b"clock", "clock_verdict", b"clock_verdict", "controllers", b"controllers", "error_code", b"error_code", "full_brokers", b"full_brokers", "is_caught_up", b"is_caught_up", "is_fenced", b"is_fenced", "session_timeout_ms", b"session_timeout_ms", "should_shut_down", b"should_shut_down"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicPartition
 from ..coordination.append_errors import error_of_append
@@ -145,9 +146,9 @@ class OffsetRemoval:
         """The number of removed offsets. The group is removed too if it has no members and no offset is left."""
         shard, group = self._shard, entry.machine
         shard.queue.flush()  # a queued commit keeps the group
-        gone, none_left = shard.offsets.expired(
-            group.group_id, self._rule_of(entry), shard.topic_id_of, self._clock.wall_ms()
-        )
+        wall_ms = confirmed_wall_ms(self._clock)
+        rule = None if wall_ms is None else self._rule_of(entry)  # rule 42
+        gone, none_left = shard.offsets.expired(group.group_id, rule, shard.topic_id_of, wall_ms or 0)
         removable = (
             none_left
             and group.may_expire

@@ -50,7 +50,12 @@ class OldSegments:
         self._names_unsynced = False
 
     def count_deletable(
-        self, config: LogConfig, now_ms: int, log_start_offset: Offset, log_end_offset: Offset, high_watermark: Offset
+        self,
+        config: LogConfig,
+        now_ms: int | None,
+        log_start_offset: Offset,
+        log_end_offset: Offset,
+        high_watermark: Offset,
     ) -> int:
         """Returns how many segments, from the front, retention deletes; that may be all of them."""
         ends = self._segments.ends(log_end_offset)

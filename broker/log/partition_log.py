@@ -622,8 +622,9 @@ class PartitionLog:
             self._owes_log_start = False
         return moves
 
-    def pass_old_segments(self, now_ms: int, high_watermark: Offset) -> bool:
-        """Moves the log start past the segments that retention deletes next. Returns True if there are any.
+    def pass_old_segments(self, now_ms: int | None, high_watermark: Offset) -> bool:
+        """Moves the log start past the segments that retention deletes next. Returns True if there are any. Without
+        `now_ms`, none is too old.
 
         Write a checkpoint before you call `delete_old_segments`. A power cut may bring some of the deleted segments
         back and not the ones after them. Recovery would then take the rest of the log for what cannot belong there,

@@ -25,13 +25,16 @@ class SegmentAge(NamedTuple):
 def deletable_segments(
     segments: Sequence[SegmentAge],
     *,
-    now_ms: int,
+    now_ms: int | None,
     log_start_offset: Offset,
     high_watermark: Offset,
     retention_ms: int | None,
     retention_bytes: int | None,
 ) -> int:
-    """Returns how many segments, from the front, are deleted. That may include the last, active one."""
+    """Returns how many segments, from the front, are deleted. That may include the last, active one.
+
+    `now_ms` is None while the clock is in doubt (rule 42). Then no segment is too old.
+    """
     excess = None if retention_bytes is None else sum(segment.size_bytes for segment in segments) - retention_bytes
     count = 0
     for index, segment in enumerate(segments):
@@ -40,7 +43,9 @@ def deletable_segments(
             break
         below_start = segment.end_offset <= log_start_offset and not is_last
         too_much = excess is not None and excess - segment.size_bytes >= 0
-        too_old = retention_ms is not None and now_ms - _newest_ms(segment, now_ms) > retention_ms
+        too_old = (
+            now_ms is not None and retention_ms is not None and now_ms - _newest_ms(segment, now_ms) > retention_ms
+        )
         if not (below_start or too_much or too_old):
             break
         if excess is not None:

@@ -26,6 +26,7 @@ import grpc
 import grpc.aio
 
 from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import ConfirmedClock
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import CommandResponse
 from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
@@ -95,7 +96,7 @@ class BrokerLifecycle:
         controllers are told what `disk` and `problems` return. The latter returns the same object until it changes.
         """
         self._client = controller_client
-        self._clock = clock
+        self._clock = clock if isinstance(clock, ConfirmedClock) else ConfirmedClock(clock)
         self._interval_ms = heartbeat_interval_ms
         # Needed because a controller that hangs sends no answers, but does not close the stream either.
         self._response_timeout_ms = 2 * heartbeat_interval_ms + 250
@@ -122,6 +123,11 @@ class BrokerLifecycle:
         self._last_contact_s = 0.0  # when a controller last said anything, by the event loop's time
         self._task: asyncio.Task[None] | None = None
         self._amending: asyncio.Task[None] | None = None
+
+    @property
+    def clock(self) -> ConfirmedClock:
+        """The broker's clock, which the heartbeats compare with those of the other nodes."""
+        return self._clock
 
     @property
     def state(self) -> BrokerState:
@@ -304,6 +310,10 @@ class BrokerLifecycle:
                     logger.info("heartbeat_refused broker=%d epoch=%d error=%s", self._id(), epoch, code.name)
                     return code
                 self._client.learn((node.host, node.port) for node in response.controllers)
+                if response.HasField("clock_verdict"):
+                    self._clock.answered(response.clock, response.clock_verdict)
+                elif not response.HasField("clock"):
+                    self._clock.answered_without_verdict()
                 self.full_brokers = frozenset(map(BrokerId, response.full_brokers))
                 self._answered_ms = None if response.is_fenced else self._clock.monotonic_ms()
                 if response.should_shut_down and self._state is BrokerState.PENDING_CONTROLLED_SHUTDOWN:
@@ -355,6 +365,7 @@ class BrokerLifecycle:
                     want_fence=not self._ready_to_unfence,
                     disk=self._disk(),
                     problems=None if problems is reported else problems,
+                    clock=self._clock.stamp(),
                 )
             )
             reported = problems

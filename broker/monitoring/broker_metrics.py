@@ -70,6 +70,7 @@ class BrokerMetrics:
             "For how long no active controller has answered this broker. 0 while its heartbeats are answered.",
             self._lifecycle.silent_s,
         )
+        yield from self._clock()
         yield from replica_families(self._partitions)
         yield from traffic_families(self._partitions)
         yield from self._disk()
@@ -102,6 +103,19 @@ class BrokerMetrics:
     async def close(self) -> None:
         """Asks no other brokers any more."""
         await self._remote_offsets.close()
+
+    def _clock(self) -> Iterator[Family]:
+        clock = self._lifecycle.clock
+        yield gauge(
+            "klamm_clock_confirmed",
+            "1 if most nodes agree with this broker's clock. With 0 it deletes nothing by time.",
+            int(clock.confirmed_wall_ms() is not None),
+        )
+        yield gauge(
+            "klamm_clock_offset_seconds",
+            "How far this broker's clock is ahead of the time on which most nodes last agreed.",
+            (clock.offset_ms or 0) / 1000,
+        )
 
     def _disk(self) -> Iterator[Family]:
         gauge_of_disk = self._log_manager.disk.gauge

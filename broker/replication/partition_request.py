@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import clock_doubt
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
@@ -55,10 +57,14 @@ class ProduceOutcome(NamedTuple):
     record_errors: tuple[tuple[int, str], ...] = ()
 
 
-def refusal(error: KafkaError) -> ProduceOutcome:
-    """The outcome for a batch that was not appended."""
+def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
+    """The outcome for a batch that was not appended. If the leader's `clock` may be the cause, the message says so."""
     record_errors = error.record_errors if isinstance(error, (InvalidRecordsError, InvalidTimestampsError)) else ()
-    return ProduceOutcome(error.error_code, str(error), record_errors=record_errors)
+    message = str(error)
+    if clock is not None and error.error_code is ErrorCode.INVALID_TIMESTAMP and (doubt := clock_doubt(clock)):
+        message = f"{doubt} {message}"
+        record_errors = tuple((index, f"{doubt} {reason}") for index, reason in record_errors[:1]) + record_errors[1:]
+    return ProduceOutcome(error.error_code, message, record_errors=record_errors)
 
 
 class PartitionFetch(NamedTuple):

@@ -58,7 +58,7 @@ class Appender:
         self._clock = clock
         self._joins = None if verifier is None else TransactionJoins(verifier)
         self._timer: DeadlineTimer[WaitingProduce] = DeadlineTimer(clock, WaitingProduce.time_out)
-        self._slow_appends = SlowAppends(self, self._joins)
+        self._slow_appends = SlowAppends(self, self._joins, clock)
         self._workarounds = ClientWorkarounds()
 
     def produce(
@@ -200,7 +200,7 @@ class Appender:
             return self._refuse(request, error.error_code, str(error), now_ms), None, None
         except KafkaError as error:
             partition.traffic.produce_failed()
-            return refusal(error), None, None
+            return refusal(error, self._clock), None, None
         if isinstance(appended, UnpreparedBatch):
             return appended
         traffic = partition.traffic

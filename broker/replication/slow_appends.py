@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
+from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, InvalidTxnStateError, KafkaError, NotLeaderOrFollowerError
 from ...proto.identifiers import Offset, TopicId, TopicPartition
 from .batches.batch_preparation import BatchPreparation
@@ -186,8 +187,8 @@ class SlowAppend:
         whole.decide(self._index, (self._appender.refuse(request, client_error, message), None, None))
         return False
 
-    def refuse(self, error: KafkaError) -> None:
-        self._whole.decide(self._index, (refusal(error), None, None))
+    def refuse(self, error: KafkaError, clock: Clock | None = None) -> None:
+        self._whole.decide(self._index, (refusal(error, clock), None, None))
 
     def fail(self, error: Exception) -> None:
         """Fails the whole request after a bug."""
@@ -197,8 +198,9 @@ class SlowAppend:
 class SlowAppends:
     """The queues of all partitions. One per broker. `in` tells if an append to a partition would have to wait."""
 
-    def __init__(self, appender: AppendOne, joins: TransactionJoins | None = None) -> None:
-        """`joins` asks the coordinators of transactions, if there are any."""
+    def __init__(self, appender: AppendOne, joins: TransactionJoins | None = None, clock: Clock | None = None) -> None:
+        """`joins` asks the coordinators of transactions, if there are any. Timestamps are checked by `clock`."""
+        self._clock = clock
         self._appender = appender
         self._joins = joins
         self._preparation = BatchPreparation()
@@ -270,7 +272,7 @@ class SlowAppends:
             try:
                 await self._do(append)
             except KafkaError as error:
-                append.refuse(error)
+                append.refuse(error, self._clock)
             except Exception as error:  # the outermost loop of the task: the request fails
                 logger.exception("append_failed partition=%s-%d", *name[:2])
                 append.fail(error)

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
@@ -111,6 +112,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
             read_bytes=config.load_buffer_size,
             transactions=TransactionContext(
                 wall_ms=clock.wall_ms,
+                is_clock_confirmed=lambda: confirmed_wall_ms(clock) is not None,
                 take_producer_id=self._supply.take,
                 epoch_max=epoch_max,
                 expiration_ms=config.transactional_id_expiration_ms,

@@ -43,6 +43,8 @@ class TransactionContext:
     """What all transactional ids of a coordinator share."""
 
     wall_ms: Callable[[], int]
+    is_clock_confirmed: Callable[[], bool] = lambda: True
+    """False while nothing may be deleted by `wall_ms` (rule 42)."""
     take_producer_id: Callable[[], ProducerId | None]
     """A producer id that nobody has had; None if there is none at the moment."""
     epoch_max: int = PRODUCER_EPOCH_MAX

@@ -145,7 +145,8 @@ class Transaction:
                 self._late_requests = LateRequests(metadata.current, None, now_ms)
             passed_ms = context.wall_ms() - (metadata.started_ms or 0)
             self._opened_ms = now_ms - min(max(passed_ms, 0), metadata.timeout_ms)
-            unused_ms = min(max(context.wall_ms() - metadata.updated_ms, 0), context.expiration_ms)
+            unused_ms = context.wall_ms() - metadata.updated_ms if context.is_clock_confirmed() else 0
+            unused_ms = min(max(unused_ms, 0), context.expiration_ms)
             self._used_ms, self._unused_days = now_ms - unused_ms, unused_ms // CROWDED_EXPIRATION_MS
 
     @property

@@ -12,11 +12,12 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Literal, Protocol
 
 import grpc
 from grpc import aio
 
+from ...proto.clock_pb2 import ClockStamp
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
@@ -46,11 +47,21 @@ class MessageCount:
         self.size_bytes += size_bytes
 
 
+class PeerClocks(Protocol):
+    """What this needs of `NodeClocks`."""
+
+    def stamp(self, role: Literal["controller"], node_id: int) -> ClockStamp: ...
+
+    def received(self, role: Literal["controller"], node_id: int, stamp: ClockStamp | None) -> None: ...
+
+
 class GrpcRaftTransport(RaftServicer):
     """`RaftTransport` over gRPC. Add it to a server with `add_RaftServicer_to_server` before the server starts."""
 
-    def __init__(self, *, network: NodeNetwork = TCP) -> None:
+    def __init__(self, *, network: NodeNetwork = TCP, clocks: PeerClocks | None = None) -> None:
+        """With `clocks`, the messages also carry the stamps by which controllers compare their clocks."""
         self._network = network
+        self._clocks = clocks
         self.sent, self.received = MessageCount(), MessageCount()
         self._peers: dict[NodeId, Peer] = {}
         self._cluster_token: str | None = None
@@ -94,6 +105,8 @@ class GrpcRaftTransport(RaftServicer):
         message.cluster_token = self._cluster_token or ""
         peer = self._peers.get(node_id)
         if peer is not None:
+            if self._clocks is not None:
+                message.clock.CopyFrom(self._clocks.stamp("controller", node_id))
             peer.send(message)
 
     def is_connected(self, node_id: NodeId) -> bool:
@@ -130,6 +143,9 @@ class GrpcRaftTransport(RaftServicer):
                     sender = NodeId(message.sender_id)
                     self._incoming[sender] = context
                 self.received.add(message.ByteSize())
+                if self._clocks is not None:
+                    stamp = message.clock if message.HasField("clock") else None
+                    self._clocks.received("controller", sender, stamp)
                 self._on_message(sender, message)
         finally:
             # Messages sent before the peer died may be read after the stream to it broke, and look like signs of life.

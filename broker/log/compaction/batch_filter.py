@@ -47,6 +47,7 @@ class CleaningRules(NamedTuple):
     delete_retention_ms: int
     producer_batches: frozenset[int]  # last offsets of batches that the producer state needs
     marker_epochs: Mapping[int, int]  # the epochs of producers of which it only needs the last marker
+    is_time_confirmed: bool = True  # False: `now_ms` is in doubt, so no delete horizon is set, and none has passed
 
 
 class Cleaned(NamedTuple):
@@ -73,7 +74,7 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     # from a later one: the time of a tombstone must not begin while the records that it deletes are still there.
     new_horizon = None
     looked_at_whole = header.last_offset < rules.offsets.end_offset
-    if has_tombstones and looked_at_whole and not header.attributes & DELETE_HORIZON_FLAG:
+    if has_tombstones and looked_at_whole and not header.attributes & DELETE_HORIZON_FLAG and rules.is_time_confirmed:
         new_horizon = rules.now_ms + rules.delete_retention_ms
     if kept_count:
         if kept_count == count and new_horizon is None:
@@ -98,6 +99,8 @@ def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules)
         return kept
     if not count:  # an earlier compaction kept it as the last batch of a segment
         return Cleaned(b"", 0, 0, 0)
+    if not rules.is_time_confirmed:
+        return kept
     if header.attributes & DELETE_HORIZON_FLAG:
         return Cleaned(b"", count, 0, 0) if rules.now_ms >= header.base_timestamp else kept
     horizon = rules.now_ms + rules.delete_retention_ms
@@ -116,7 +119,7 @@ def _choose(
 ) -> tuple[bytearray, int, bool]:
     """Returns 1 for each record that stays, the number of records without a key, and whether a tombstone stays."""
     has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
-    tombstones_go = has_horizon and rules.now_ms >= header.base_timestamp
+    tombstones_go = rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
     latest, end_offset = rules.offsets.latest, rules.offsets.end_offset
     base_offset = header.base_offset
     kept = bytearray()

@@ -101,8 +101,11 @@ class Cleaning:
         now_ms: int,
         is_wanted: Callable[[], bool],
         aborted: Sequence[IndexSource] = (),
+        *,
+        is_time_confirmed: bool = True,
     ) -> None:
-        """`aborted` are the aborted transactions of the whole log."""
+        """`aborted` are the aborted transactions of the whole log. For the rest, see `CleaningRules`."""
+        self._is_time_confirmed = is_time_confirmed
         self._file_system = file_system
         self._directory = directory
         self._config = config
@@ -185,7 +188,7 @@ class Cleaning:
 
         :raises OSError: the disk failed. :raises KafkaError: records cannot be read.
         """
-        rules = CleaningRules(offsets, self._now_ms, self._config.delete_retention_ms, *needs)
+        rules = CleaningRules(offsets, self._now_ms, self._config.delete_retention_ms, *needs, self._is_time_confirmed)
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         base_offset = sources[0].base_offset
         segment = Segment(

@@ -21,6 +21,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ....cluster.clock import Clock
+from ....cluster.confirmed_clock import confirmed_wall_ms
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
@@ -161,6 +162,8 @@ class LogCleaner:
 
     def cleanable(self, key: TopicIdPartition, log: PartitionLog) -> Cleanable | None:
         """Returns the part of this log that can be compacted now, if any."""
+        if log.config.min_compaction_lag_ms and confirmed_wall_ms(self._clock) is None:
+            return None  # nobody knows which records are old enough (rule 42)
         return find_cleanable(
             [facts for facts, _ in _facts(log)],
             first_dirty_offset=_first_dirty_offset(log),
@@ -218,6 +221,7 @@ class LogCleaner:
             self._clock.wall_ms(),
             lambda: log.config.compacted,
             aborted,
+            is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
         )
         self._running = (log, cleaning)
         needed = [segment for _, segment in parts]

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from ....cluster.clock import Clock
+from ....cluster.confirmed_clock import confirmed_wall_ms
 from ....cluster.invariant import InvariantError
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present
 from ....proto.errors import KafkaStorageError
@@ -228,7 +229,7 @@ class LogHousekeeping:
         if log.failure is not None:
             return False
         try:
-            has_old = log.pass_old_segments(self._clock.wall_ms(), self._logs.high_watermark(key))
+            has_old = log.pass_old_segments(confirmed_wall_ms(self._clock), self._logs.high_watermark(key))
         except (OSError, KafkaStorageError, CorruptFileError) as error:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
             has_old = False

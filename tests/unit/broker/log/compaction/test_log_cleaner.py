@@ -28,6 +28,7 @@ from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producer_state import ANY_PRODUCER
+from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition, TopicPartition
@@ -216,6 +217,27 @@ def test_tombstones_go_when_delete_retention_has_passed_since_their_first_cleani
     more()
     assert disk.clean()
     assert [r.value for r in records(disk.log) if r.key == b"key"] == []
+
+
+def test_rule_42_a_clock_in_doubt_neither_begins_nor_ends_the_time_of_a_tombstone() -> None:
+    disk = CleanedDisk(config=replace(COMPACTED, delete_retention_ms=DAY_MS))
+    clock = disk.manager.cleaner._clock = ConfirmedClock(disk.clock)
+
+    def stays(*, is_confirmed: bool, jump_ms: int) -> bool:
+        disk.clock.jump(jump_ms)
+        if is_confirmed:
+            clock.answered_without_verdict()
+            disk.clock.advance(SETTLE_MS_MIN)
+        for index in range(20):
+            append_keyed(disk.log, (b"other", b"%d" % index * 20))
+        assert disk.clean()
+        return any(record.key == b"key" for record in records(disk.log))
+
+    append_keyed(disk.log, (b"key", None))
+    assert stays(is_confirmed=False, jump_ms=-8 * DAY_MS)
+    assert stays(is_confirmed=True, jump_ms=8 * DAY_MS)
+    assert stays(is_confirmed=False, jump_ms=8 * DAY_MS)
+    assert not stays(is_confirmed=True, jump_ms=0)
 
 
 def test_rule_17_a_retry_is_distinguished_from_a_new_batch_after_cleaning_and_restart() -> None:
