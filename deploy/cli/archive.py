@@ -68,8 +68,16 @@ def backup(
             f"The last backup of {', '.join(copied.may_lack_deletions)} is longer ago than delete.retention.ms, so a "
             "restore may bring back keys that were deleted. A backup into a new directory has none of them."
         )
-    if copied.skipped:
-        fail("\n  ".join(("these could not be copied now, but all others were:", *copied.skipped)))
+    if copied.manifest_damage:
+        say(copied.manifest_damage)
+    if copied.mended:
+        say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.mended)))
+    failures = {
+        "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
+        "these could not be copied now, but all others were:": copied.skipped,
+    }
+    if copied.lost or copied.skipped:
+        fail("\n".join("\n  ".join((heading, *lines)) for heading, lines in failures.items() if lines))
 
 
 def restore(
@@ -120,6 +128,11 @@ def restore(
         say("The last backup could not read the offsets of groups. They are those of an earlier one, if there was one.")
     if restored.lack_files:
         say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
+    if restored.manifest_damage:
+        say(restored.manifest_damage)
+    if restored.left_out:
+        say("\n  ".join(("The backup is damaged. These were left out (offsets as they were):", *restored.left_out)))
+        say("A transaction that had records there has come back without them. No aborted record is in a backup.")
     if restored.incomplete:
         say(
             f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "
@@ -130,7 +143,7 @@ def restore(
             f"{restored.acls_left_out} ACLs were left out, because this cluster does not check any. To get them back, "
             "set authorizer.class.name for all nodes, and run this command again"
         )
-    if restored.incomplete or restored.lack_files or restored.has_old_offsets:
+    if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets:
         fail("The backup is not complete. If its cluster is still there, back it up again")
 
 

@@ -204,17 +204,23 @@ def test_both_commands_report_tombstones_that_may_be_gone(
     assert restored.may_lack_deletions == [name] * is_reported
 
 
-def test_a_lost_file_is_noticed_by_both_commands(servers: str, admin: Admin, tmp_path: Path) -> None:
+def test_a_lost_file_is_noticed_by_both_commands(
+    cluster: LocalCluster, servers: str, admin: Admin, tmp_path: Path
+) -> None:
     admin.create_topics([NewTopic("filed", 1, 1)])
     for value in (b"first", b"second"):
         write(servers, "filed", [value])
         asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
     Archive(tmp_path).partition("filed", 0).files()[0].write_bytes(b"")
     write(servers, "filed", [b"third"])
-    (skipped,) = asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers)).skipped
-    assert "files of earlier backups are missing" in skipped
+    shutil.copytree(tmp_path, unmended := tmp_path.with_name(f"{tmp_path.name}-unmended"))
+    delete_records(cluster, "filed", 1)
+    copied = asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
+    lost = f"filed-0: offsets 0 to 0 (file {0:020d}.log)"
+    assert (copied.lost, copied.records) == ([lost], 1)
     admin.delete_topics(["filed"])
-    assert "has lost files of filed" in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
+    assert "has lost files of filed" in said_by("restore", str(unmended), "-t", "filed", servers=servers, exit_code=1)
+    assert lost in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
 
 
 def test_offsets_of_groups_without_a_coordinator_stay_in_the_backup(tmp_path: Path) -> None:

@@ -7,33 +7,52 @@ import errno
 import fcntl
 import json
 import os
-from collections import deque
+import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from ....proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from ....proto.errors import KafkaConfigurationError, KafkaError
-from ....proto.records.batch import RecordBatchHeader, check_batch, parse_header, set_offset_and_epoch
+from ....proto.errors import CorruptRecordError, KafkaConfigurationError
+from ....proto.records.batch import parse_header, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder, read_batch
 from ...admin.security import ClientQuota, StoredCredential
 from ...structs import ConsumerRecord
+from .scan import DamagedPart, IntactBatch, scan_file
 
-VERSION: Final = 5
-_VERSIONS_READ: Final = (1, 2, 3, 4, 5)
-"""Version 1 had no quotas, version 2 no folders of topics, version 3 did not tell whether they are complete, and
-version 4 had no leader epochs and did not know the sizes of files."""
+VERSION: Final = 6
+_VERSIONS_READ: Final = (1, 2, 3, 4, 5, 6)
+"""Version 1 had no quotas, version 2 no folders of topics, version 3 did not tell whether they are complete,
+version 4 had no leader epochs and did not know the sizes of files, and version 5 did not know where each file ends."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
+_MANIFEST_COPY: Final = "topics/cluster.json~"
+"""No topic can have this name."""
 CREDENTIALS: Final = "credentials.json"
 _LOCK: Final = "lock"
 _KEYS: Final = ("salt", "stored_key", "server_key")
 BATCH_BYTES: Final = 512 * 1024
 _FILE_BYTES: Final = 1024 * 1024 * 1024
 _UNFINISHED: Final = ".part"
+_DAMAGED: Final = ".damaged"
+_BLOCK_BYTES: Final = 4096
+
+
+class Damage(NamedTuple):
+    """Offsets whose records a file of the backup should have, and does not."""
+
+    partition: int
+    file: str
+    first_offset: int
+    end_offset: int | None  # None: up to the last record, whose offset is not known
+
+    def describe(self, topic: str) -> str:
+        """For users."""
+        last = "the end" if self.end_offset is None else self.end_offset - 1
+        return f"{topic}-{self.partition}: offsets {self.first_offset} to {last} (file {self.file})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +81,16 @@ class ArchivedTopic:
     """True if its last backup could not read the offsets of groups, so they are from an earlier one, or missing."""
     may_lack_deletions: bool = False
     """True if compaction may have removed a tombstone before it was copied."""
+    file_ends: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """By partition and name of the file: the offset after its last record. So the loss of a file can be named."""
+    lost: Sequence[Damage] = ()
+    """What damaged files had, and the cluster had not any more when they were mended."""
+
+    def with_file_end(self, partition: int, name: str, end_offset: int | None) -> ArchivedTopic:
+        """Notes where a file ends; None if it is gone for good."""
+        ends = {each: end for each, end in self.file_ends.get(str(partition), {}).items() if each != name}
+        ends |= {} if end_offset is None else {name: end_offset}
+        return replace(self, file_ends={**self.file_ends, str(partition): ends})
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,24 +134,29 @@ class Archive:
 
     def __init__(self, folder: Path) -> None:
         self.folder: Final = folder
+        self.manifest_damage: str | None = None
+        """What `read` has found wrong with the manifest, and has worked around."""
 
     def read(self) -> Manifest | None:
-        """None if there is no backup yet. :raises KafkaConfigurationError: it cannot be read"""
-        path = self.folder / MANIFEST
+        """None if there is no backup yet. :raises KafkaConfigurationError: neither the manifest nor its copy is read"""
+        path, copy_path = self.folder / MANIFEST, self.folder / _MANIFEST_COPY
+        manifest, refusal = None, None
         try:
-            content = json.loads(path.read_text(encoding="utf-8"))
-            if content.pop("version") not in _VERSIONS_READ:
-                raise KafkaConfigurationError(f"{path} is of another version of klamm")
-            topics = [ArchivedTopic(**{"folder": topic["name"], **topic}) for topic in content.pop("topics")]
-            groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
-            manifest = Manifest(topics=topics, groups=groups, **content)
-            manifest.access_control_entries()  # a restore would only notice after it has begun
-            manifest.client_quotas()
-            return manifest
-        except FileNotFoundError:
-            return None
-        except (ValueError, KeyError, TypeError) as error:
-            raise KafkaConfigurationError(f"{path} is no backup of klamm: {error}") from error
+            manifest, is_intact = _read_manifest(path)
+            if is_intact:
+                return manifest
+        except KafkaConfigurationError as error:
+            refusal = error
+        with suppress(KafkaConfigurationError):
+            copy, is_intact = _read_manifest(copy_path)
+            if is_intact:
+                self.manifest_damage = f"{path} is damaged or missing, so its copy {copy_path} was used."
+                return copy
+        if refusal is not None:
+            raise refusal
+        if manifest is not None:
+            self.manifest_damage = f"{path} was changed or is damaged. Check the settings and ACLs that it has."
+        return manifest
 
     def check_empty(self) -> None:
         """:raises KafkaConfigurationError: the directory has files"""
@@ -154,8 +188,12 @@ class Archive:
             yield
 
     def write(self, manifest: Manifest) -> None:
-        """Replaces the manifest, or leaves the old one."""
-        _write_whole(self.folder / MANIFEST, json.dumps({"version": VERSION, **asdict(manifest)}, indent=2) + "\n")
+        """Replaces the manifest, or leaves the old one. Beside the records is a copy: they are of no use without it."""
+        content = {"version": VERSION, **asdict(manifest)}
+        text = json.dumps(content | {"checksum": _checksum(content)}, indent=2) + "\n"
+        _write_whole(self.folder / MANIFEST, text)
+        if (self.folder / _MANIFEST_COPY).parent.is_dir():
+            _write_whole(self.folder / _MANIFEST_COPY, text)
 
     def read_credentials(self) -> list[StoredCredential]:
         """Empty if the backup has none. :raises KafkaConfigurationError: they cannot be read"""
@@ -172,7 +210,7 @@ class Archive:
             ]
         except FileNotFoundError:
             return []
-        except (ValueError, KeyError, TypeError):
+        except (ValueError, KeyError, TypeError, OSError):
             raise KafkaConfigurationError(f"{path} has no credentials of klamm") from None  # and shows none of them
 
     def write_credentials(self, credentials: Iterable[StoredCredential]) -> None:
@@ -199,12 +237,40 @@ class Archive:
         """`folder` is that of the topic."""
         return ArchivedPartition(self.folder / "topics" / folder / str(partition))
 
+    def partition_of(self, topic: ArchivedTopic, partition: int) -> ArchivedPartition:
+        """Like `partition`, but it also knows which files there should be, and where they end."""
+        return ArchivedPartition(
+            self.folder / "topics" / topic.folder / str(partition), topic.file_ends.get(str(partition))
+        )
+
+    def damage(self, topic: ArchivedTopic) -> list[Damage]:
+        """All offsets that the files of a topic have lost. Reads them all."""
+        found = [
+            Damage(number, path.name, part.first_offset, part.end_offset)
+            for number in range(topic.partitions)
+            for path, _, parts in self.partition_of(topic, number).scan()
+            for part in parts
+            if isinstance(part, DamagedPart) and part.first_offset != part.end_offset
+        ]
+        return sorted([*topic.lost, *(each for each in found if each not in topic.lost)], key=lambda each: each[:3])
+
+    def with_file_ends(self, topic: ArchivedTopic) -> ArchivedTopic:
+        """Notes where the files end that the manifest does not know yet."""
+        ends = {str(number): self.partition_of(topic, number).file_ends() for number in range(topic.partitions)}
+        return replace(topic, file_ends=ends)
+
 
 class ArchivedPartition:
-    """The records of one partition, in files that are named after their first offset. Finished files never change."""
+    """The records of one partition, in files that are named after their first offset. A finished file changes only
+    when it is mended.
+    """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, file_ends: Mapping[str, int] | None = None) -> None:
         self._folder = folder
+        self._file_ends = file_ends or {}
+        self._replaced: Path | None = None
+        self.end_offset_written: int | None = None
+        """The offset after the last record that was added."""
         self._file: Any = None
         self._path = folder
         self._builder: Any = None
@@ -213,40 +279,56 @@ class ArchivedPartition:
 
     def files(self) -> list[Path]:
         """The finished ones, in order."""
-        return sorted(self._folder.glob("*.log"))
+        return sorted(path for path in self._folder.glob("*.log") if path.stem.isdecimal())
 
     def size_bytes(self) -> int:
         """Of the finished files, which are compressed."""
         return sum(path.stat().st_size for path in self.files())
 
+    def scan(
+        self, *, backwards: bool = False, known: bool = True
+    ) -> Iterator[tuple[Path, bytes, list[IntactBatch | DamagedPart]]]:
+        """Yields each file, even a missing one, with its bytes and parts. Without `known`, only those that the
+        manifest does not have yet.
+        """
+        paths = sorted({*self.files(), *(self._folder / name for name in self._file_ends)})
+        firsts = [int(path.stem) for path in paths]
+        files = list(zip(paths, firsts, [*firsts[1:], None], strict=False))
+        for path, first_offset, next_file_offset in reversed(files) if backwards else files:
+            if known or path.name not in self._file_ends:
+                data = _readable_bytes(path)
+                yield path, data, scan_file(data, first_offset, self._file_ends.get(path.name), next_file_offset)
+
+    def file_ends(self) -> dict[str, int]:
+        """The offset after the last record of each file. Left out if it is not known, because of damage."""
+        lasts = {path.name: parts[-1] for path, _, parts in self.scan(known=False)}
+        new = {name: last.header.next_offset for name, last in lasts.items() if isinstance(last, IntactBatch)}
+        return {**self._file_ends, **new}
+
     def end_offset(self) -> int | None:
-        """The offset after the last record, or None if there is no record. :raises CorruptRecordError: damaged"""
-        for path in reversed(self.files()):
-            last = None
-            for _, header in _headers(path):
-                last = header
-            if last is not None:
-                return last.next_offset
-        return None
+        """The offset after the last intact record, or None if there is none."""
+        last = self.last_record()
+        return None if last is None else last[0].offset + 1
 
     def last_record(self) -> tuple[DecodedRecord, int] | None:
-        """With its leader epoch, which older backups have as 0. None if there is no record.
-
-        :raises CorruptRecordError: a file is damaged
-        """
-        for path in reversed(self.files()):
-            for position, header in deque(_headers(path), maxlen=1):
-                with path.open("rb") as file:
-                    file.seek(position)
-                    return list(read_batch(file.read(header.size_bytes)))[-1], header.partition_leader_epoch
+        """The last intact one, with its leader epoch, which older backups have as 0. None if there is none."""
+        for _, data, parts in self.scan(backwards=True):
+            for part in reversed(parts):
+                if isinstance(part, IntactBatch):
+                    return list(_records_of(data, part))[-1], part.header.partition_leader_epoch
         return None
 
-    def records(self) -> Iterator[DecodedRecord]:
-        """All records in order, with the offsets that they had. :raises CorruptRecordError: a file is damaged"""
-        for path in self.files():
-            data = path.read_bytes()
-            for position, header in _headers(path, data):
-                yield from read_batch(data[position : position + header.size_bytes])
+    def records(self, *, skip_damage: bool = False) -> Iterator[DecodedRecord]:
+        """All records in order, with the offsets that they had.
+
+        :raises CorruptRecordError: a file is damaged, and that is not to be skipped
+        """
+        for path, data, parts in self.scan():
+            for part in parts:
+                if isinstance(part, IntactBatch):
+                    yield from _records_of(data, part)
+                elif not skip_damage:
+                    raise CorruptRecordError(f"{path} is damaged at byte {part.position}")
 
     # --- writing ---
 
@@ -261,6 +343,33 @@ class ArchivedPartition:
             self._write_batch()
             self._builder, self._base_offset, self._leader_epoch = new_builder(BATCH_BYTES), record.offset, epoch
             self._append(record)
+        self.end_offset_written = record.offset + 1
+
+    def add_batch(self, batch: bytes) -> None:
+        """Adds an intact batch of a file that is being replaced."""
+        self._write_batch()
+        header = parse_header(batch)
+        self._write(batch, header.base_offset)
+        self.end_offset_written = header.next_offset
+
+    @contextmanager
+    def replacing(self, path: Path) -> Iterator[ArchivedPartition]:
+        """Yields a writer whose records take the place of this file at the end, unless there is an error."""
+        writer = ArchivedPartition(self._folder)
+        writer._replaced = path
+        try:
+            yield writer
+            writer.finish()
+            if writer.end_offset_written is None:
+                path.unlink(missing_ok=True)
+        finally:
+            writer.abandon()
+
+    def keep_damaged(self, path: Path, data: bytes) -> None:
+        """Keeps the content of a file that is about to be replaced, under a name that no command reads."""
+        if data:
+            with open(_create_private(Path(f"{path}{_DAMAGED}")), "wb") as file:
+                file.write(data)
 
     def _append(self, record: ConsumerRecord) -> bool:
         added = self._builder.append(
@@ -273,14 +382,17 @@ class ArchivedPartition:
             return
         batch = build_batch(self._builder, compression_number("zstd"))
         set_offset_and_epoch(batch, self._base_offset, self._leader_epoch)
+        self._builder = None
+        self._write(batch, self._base_offset)
+
+    def _write(self, batch: bytes | bytearray, base_offset: int) -> None:
         if self._file is None:
             for folder in (*reversed(self._folder.parents), self._folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
-            self._path = self._folder / f"{self._base_offset:020d}.log"
+            self._path = self._replaced or self._folder / f"{base_offset:020d}.log"
             self._file = os.fdopen(_create_private(self._unfinished), "wb")
         self._file.write(batch)
-        self._builder = None
-        if self._file.tell() >= _FILE_BYTES:
+        if self._file.tell() >= _FILE_BYTES and self._replaced is None:
             self._close()
 
     def finish(self) -> None:
@@ -304,18 +416,59 @@ class ArchivedPartition:
             self._file = self._builder = None
 
 
-def _headers(path: Path, data: bytes | None = None) -> Iterator[tuple[int, RecordBatchHeader]]:
-    """:raises KafkaError: the file is damaged; names it"""
-    data = path.read_bytes() if data is None else data
-    position = 0
+def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
+    """Returns None if there is no file, and whether its checksum is right. Older versions have none.
+
+    :raises KafkaConfigurationError: it cannot be read
+    """
     try:
-        while position < len(data):
-            check_batch(data, position)
-            header = parse_header(data, position)
-            yield position, header
-            position += header.size_bytes
-    except KafkaError as error:
-        raise type(error)(f"{path} is damaged at byte {position}: {error}") from error
+        content = json.loads(path.read_text(encoding="utf-8"))
+        checksum = content.pop("checksum", None)
+        is_intact = checksum is None or checksum == _checksum(content)
+        if content.pop("version") not in _VERSIONS_READ:
+            raise KafkaConfigurationError(f"{path} is of another version of klamm")
+        topics = [
+            ArchivedTopic(**{"folder": topic["name"], **topic, "lost": [Damage(*row) for row in topic.get("lost", ())]})
+            for topic in content.pop("topics")
+        ]
+        groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
+        manifest = Manifest(topics=topics, groups=groups, **content)
+        manifest.access_control_entries()  # a restore would only notice after it has begun
+        manifest.client_quotas()
+        return manifest, is_intact
+    except (FileNotFoundError, NotADirectoryError):
+        return None, False
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise KafkaConfigurationError(f"{path} is no backup of klamm: {error}") from error
+    except OSError as error:
+        raise KafkaConfigurationError(f"{path} cannot be read: {error.strerror}") from error
+
+
+def _checksum(content: Mapping[str, Any]) -> int:
+    return zlib.crc32(json.dumps(content, sort_keys=True).encode())
+
+
+def _records_of(data: bytes, batch: IntactBatch) -> Iterable[DecodedRecord]:
+    return read_batch(data[batch.position : batch.position + batch.header.size_bytes])
+
+
+def _readable_bytes(path: Path) -> bytes:
+    """The content of a file, with zeros for the blocks that the disk cannot read; nothing if it is missing."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    data = bytearray()
+    with suppress(OSError), path.open("rb", buffering=0) as file:
+        for position in range(0, os.fstat(file.fileno()).st_size, _BLOCK_BYTES):
+            try:
+                data += os.pread(file.fileno(), _BLOCK_BYTES, position)
+            except OSError:
+                data += bytes(_BLOCK_BYTES)
+    return bytes(data)
 
 
 def _create_private(path: Path) -> int:

@@ -26,6 +26,7 @@ from ...async_consumer import AsyncConsumer
 from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
+from .mending import mend
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
@@ -55,6 +56,11 @@ class Copied:
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
     may_lack_deletions: list[str] = field(default_factory=list)
     """Compacted topics whose last backup is longer ago than they keep tombstones."""
+    mended: list[str] = field(default_factory=list)
+    """The offsets that damaged files had lost, and that were copied again."""
+    lost: list[str] = field(default_factory=list)
+    """The same, where the cluster no longer has them. Later backups do not tell of them again; a restore does."""
+    manifest_damage: str | None = None
 
 
 async def back_up(
@@ -86,7 +92,7 @@ async def back_up(
         if before is not None:  # what was copied of these now counts as another topic of the same name
             earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
             before = replace(before, topics=earlier)
-        copied = Copied(renamed=_created_again(before, chosen))
+        copied = Copied(renamed=_created_again(before, chosen), manifest_damage=archive.manifest_damage)
         before = _with_new_names(before, copied.renamed)
         try:
             now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen), copied)
@@ -103,16 +109,21 @@ async def back_up(
                 archive.write_credentials(credentials)
             archive.write(manifest)  # before the records: a backup that is interrupted can be restored, and goes on
             archived = {topic.name: topic for topic in manifest.topics}
+
+            def save(known: ArchivedTopic) -> None:
+                archived[known.name] = known
+                archive.write(replace(manifest, topics=list(archived.values())))
+
             for topic in chosen:
                 already, skipped = copied.records, len(copied.skipped)
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
+                    await _mend(archive, archived[topic.name], admin, consumer, topic, copied, save)
                     known = archived[topic.name]
                     if await _tombstones_may_be_gone(archive, admin, known):
                         # Saved first: after an interruption, the next backup would not see the gaps any more.
-                        archived[topic.name] = replace(known, may_lack_deletions=True)
-                        archive.write(replace(manifest, topics=list(archived.values())))
+                        save(replace(known, may_lack_deletions=True))
                     ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
                     if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
                         copied.may_lack_deletions.append(topic.name)
@@ -134,6 +145,7 @@ async def back_up(
 
 def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
     sizes = archive.sizes_bytes(topic)
+    topic = archive.with_file_ends(topic)
     return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes, end_offsets=ends)
 
 
@@ -220,6 +232,8 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: st
         sizes_bytes=before.sizes_bytes,
         end_offsets=before.end_offsets,
         may_lack_deletions=before.may_lack_deletions,
+        file_ends=before.file_ends,
+        lost=before.lost,
     )
 
 
@@ -302,6 +316,38 @@ async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:
     ]
 
 
+async def _mend(
+    archive: Archive,
+    known: ArchivedTopic,
+    admin: AsyncAdmin,
+    consumer: AsyncConsumer,
+    topic: TopicInfo,
+    copied: Copied,
+    save: Callable[[ArchivedTopic], None],
+) -> None:
+    """Checks the files of earlier backups, and mends them.
+
+    :raises KafkaConfigurationError: an older backup has lost files, and did not note what they had
+    """
+
+    async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
+        left_out = Copied()
+        async for record in _read(admin, consumer, topic, {partition: begin}, {partition: end}, left_out):
+            yield record
+        if left_out.skipped or left_out.missed:
+            raise KafkaTimeoutError(f"a file of {partition} is damaged, and its records cannot all be read now")
+        await _check_exists(admin, topic)
+
+    def save_mended(mended: ArchivedTopic) -> None:
+        save(replace(mended, sizes_bytes=()))  # they change now
+
+    if not known.file_ends and archive.lacks_files(known) and not archive.damage(known):
+        raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
+    mended, lost = await mend(archive, known, topic, consumer, read, save_mended)
+    copied.mended += [each.describe(topic.name) for each in mended]
+    copied.lost += [each.describe(topic.name) for each in lost]
+
+
 async def _copy(
     archive: Archive, known: ArchivedTopic, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
 ) -> tuple[list[int], bool]:
@@ -310,10 +356,7 @@ async def _copy(
     Returns the end offsets, and whether offsets after the records of earlier backups had no record.
 
     :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
-    :raises KafkaConfigurationError: the archive has lost files
     """
-    if archive.lacks_files(known):
-        raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
     partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader is not None]
     copied.skipped += [
         f"{topic.name}-{each.partition}: it has no leader" for each in topic.partitions if each.leader is None
@@ -323,7 +366,7 @@ async def _copy(
     begins: dict[TopicPartition, int] = {}
     gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
     for partition in partitions:
-        archived = archive.partition(known.folder, partition.partition)
+        archived = archive.partition_of(known, partition.partition)
         has_until = archived.end_offset()
         begin = starts[partition] if has_until is None else max(has_until, starts[partition])
         read_until = next(iter(known.end_offsets[partition.partition :]), 0)  # 0: the partition is newer

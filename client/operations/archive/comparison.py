@@ -14,7 +14,7 @@ from ....proto.identifiers import TopicPartition
 from ....proto.records.codec import DecodedRecord
 from ...async_consumer import AsyncConsumer
 from ...structs import TopicInfo
-from .archive import Archive, Manifest
+from .archive import Archive, ArchivedTopic, Manifest
 
 SILENT_S_MAX: Final = 30
 """After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
@@ -28,25 +28,25 @@ async def compare(
 
     The consumer must have `auto_offset_reset="none"`.
     """
-    folders = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
+    archived = {} if before is None else {topic.topic_id: topic for topic in before.topics}
     cut_back, unchecked = set(), {}
     for topic in topics:
-        folder = folders.get(str(topic.topic_id))
+        known = archived.get(str(topic.topic_id))
         try:
-            if folder is not None and await _was_cut_back(archive, folder, consumer, topic):
+            if known is not None and await _was_cut_back(archive, known, consumer, topic):
                 cut_back.add(str(topic.topic_id))
         except KafkaError as error:
             unchecked[topic.name] = error
     return cut_back, unchecked
 
 
-async def _was_cut_back(archive: Archive, folder: str, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
+async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
     """Compares the last record of each partition. Where there is none to compare, its leader epoch decides: compaction
     may have removed it, or the new history has a marker or an aborted record in its place."""
     lasts = {
         TopicPartition(topic.name, each.partition): last
         for each in topic.partitions
-        if each.leader is not None and (last := archive.partition(folder, each.partition).last_record()) is not None
+        if each.leader is not None and (last := archive.partition_of(known, each.partition).last_record()) is not None
     }
     if not lasts:
         return False

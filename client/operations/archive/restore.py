@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +20,7 @@ from ....proto.errors import (
     error_for,
 )
 from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
+from ....proto.records.codec import DecodedRecord
 from ...admin import AsyncAdmin
 from ...admin.security import StoredCredential
 from ...arguments import REQUEST_SIZE_MAX
@@ -63,6 +64,8 @@ class Restored:
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
     has_old_offsets: bool = False  # the last backup could not read those of groups
     lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
+    left_out: list[str] = field(default_factory=list)  # what damaged or missing files had: offsets, or passwords
+    manifest_damage: str | None = None
     may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
     expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
     settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not
@@ -79,7 +82,8 @@ async def restore(
     """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
 
     Records keep their partition, order, key, value, headers and time. Their offsets begin at 0 again, and those of
-    groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped.
+    groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped. Damaged
+    parts of the backup are skipped, and `Restored.left_out` names them.
 
     Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
     that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
@@ -90,7 +94,7 @@ async def restore(
     :raises IllegalStateError: somebody else has written to a topic meanwhile
     """
     archive = Archive(folder)
-    manifest, credentials = archive.read(), archive.read_credentials()
+    manifest = archive.read()
     if manifest is None:
         raise KafkaConfigurationError(f"{folder} has no backup")
     missing = set(topics) - {topic.name for topic in manifest.topics}
@@ -110,6 +114,8 @@ async def restore(
             has_old_offsets=any(topic.has_old_offsets for topic in chosen),
             lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
+            left_out=[each.describe(topic.name) for topic in chosen for each in archive.damage(topic)],
+            manifest_damage=archive.manifest_damage,
         )
         differing = await _differing_settings(admin, manifest)
         if topics or await _may_have_topics(admin, there.values()):
@@ -137,7 +143,7 @@ async def restore(
                 count = restored.records
                 for number in range(topic.partitions):
                     partition = TopicPartition(topic.name, number)
-                    records = archive.partition(topic.folder, number)
+                    records = archive.partition_of(topic, number)
                     places[partition] = await _write(records, producer, partition, done[topic.name][number], restored)
                 if afterwards:
                     await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, afterwards)])
@@ -148,8 +154,21 @@ async def restore(
         await _restore_groups(admin, manifest, places, missing, restored)
         if not topics:
             await _restore_rules(admin, manifest, restored)
-            await _restore_users(admin, manifest, credentials, restored)
+            await _restore_users(admin, manifest, _credentials(archive, restored), restored)
         return restored
+
+
+def _credentials(archive: Archive, restored: Restored) -> list[StoredCredential]:
+    try:
+        return archive.read_credentials()
+    except KafkaConfigurationError as error:
+        restored.left_out.append(f"the passwords: {error}")
+        return []
+
+
+def _first_records(archive: Archive, topic: ArchivedTopic) -> Iterator[DecodedRecord | None]:
+    for number in range(topic.partitions):
+        yield next(archive.partition_of(topic, number).records(skip_damage=True), None)
 
 
 async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str, str]:
@@ -215,9 +234,9 @@ async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTop
     if any(start is not None and start.offset for start in starts.values()):
         return True
     retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
-    if any(0 <= retention_bytes < archive.partition(topic.folder, each.partition).size_bytes() for each in partitions):
+    if any(0 <= retention_bytes < archive.partition_of(topic, each.partition).size_bytes() for each in partitions):
         return True
-    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    firsts = _first_records(archive, topic)
     return retention_ms >= 0 and any(each and each.timestamp < time.time() * 1000 - retention_ms for each in firsts)
 
 
@@ -226,7 +245,8 @@ async def _check_times(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic
     resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
     settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
     if settings.get("message.timestamp.type") == "LogAppendTime" and any(
-        sum(1 for _ in archive.partition(topic.folder, number).records()) > count for number, count in enumerate(done)
+        sum(1 for _ in archive.partition_of(topic, number).records(skip_damage=True)) > count
+        for number, count in enumerate(done)
     ):
         raise KafkaConfigurationError(
             f"the topic {topic.name} has a part of the records, and would give the others the time of today "
@@ -255,7 +275,7 @@ async def _prepare(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic, do
     own = {entry.name: entry.value for entry in entries if entry.source == "TOPIC"}
     if _WHILE_RESTORING.items() <= own.items():
         return _final(topic)
-    firsts = (next(archive.partition(topic.folder, number).records(), None) for number in range(topic.partitions))
+    firsts = _first_records(archive, topic)
     if any(done) or all(first is None for first in firsts):
         return {}
     await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, dict(_WHILE_RESTORING))])
@@ -283,7 +303,7 @@ async def _done(
     for partition in partitions:
         first, end = starts[partition], ends[partition]
         count = 0 if end is None else end.offset
-        records = archive.partition(topic.folder, partition.partition)
+        records = archive.partition_of(topic, partition.partition)
         if count and (first is None or not await _is_restored(records, consumer, partition, first.offset, count)):
             raise KafkaConfigurationError(
                 f"the topic {topic.name} exists and has other records; delete it first, or leave it out"
@@ -300,9 +320,9 @@ async def _is_restored(
     After a restore, retention soon deletes old records again, perhaps all. Then only their number can be compared.
     """
     if start == count:
-        return count == sum(1 for _ in records.records())
+        return count == sum(1 for _ in records.records(skip_damage=True))
     archived = None
-    for place, record in enumerate(records.records(), start=1):
+    for place, record in enumerate(records.records(skip_damage=True), start=1):
         if place == count:
             archived = (record.timestamp, record.key, record.value)
             break
@@ -322,7 +342,7 @@ async def _write(
     """Writes the records after the first `done`. Returns the offsets that all of them had, in order."""
     places: list[int] = []
     sent: dict[int, Awaitable[RecordMetadata]] = {}  # by the offset that each must get
-    for place, record in enumerate(records.records()):
+    for place, record in enumerate(records.records(skip_damage=True)):
         places.append(record.offset)
         if place >= done:
             sent[place] = await producer.send(

@@ -1,0 +1,69 @@
+"""Mends the damaged files of a backup with the records that the cluster still has."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+
+from ....proto.identifiers import TopicPartition
+from ...async_consumer import AsyncConsumer
+from ...structs import ConsumerRecord, TopicInfo
+from .archive import Archive, ArchivedTopic, Damage
+from .scan import IntactBatch
+
+Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
+"""Yields all committed records from the first offset to the second. :raises KafkaError: it cannot get all"""
+
+
+async def mend(
+    archive: Archive,
+    known: ArchivedTopic,
+    topic: TopicInfo,
+    consumer: AsyncConsumer,
+    read: Read,
+    save: Callable[[ArchivedTopic], None],
+) -> tuple[list[Damage], list[Damage]]:
+    """Replaces each damaged file of the partitions that have a leader. Returns what is mended, and what is lost.
+
+    `save` writes the topic to the manifest. A loss is saved before its file is replaced: afterwards nothing else would
+    show it. Such a file is kept under another name, for whoever can get more out of it.
+
+    :raises KafkaError: the cluster does not send the records; the file stays as it is
+    """
+    mended: list[Damage] = []
+    lost: list[Damage] = []
+    for number in (each.partition for each in topic.partitions if each.leader is not None):
+        partition, files = TopicPartition(topic.name, number), archive.partition_of(known, number)
+        for path, data, parts in files.scan():
+            if all(isinstance(part, IntactBatch) for part in parts):
+                continue
+            log_start = (await consumer.beginning_offsets([partition]))[partition]
+            log_end = (await consumer.end_offsets([partition]))[partition]
+            lost_here, has_gaps = [], False
+            with files.replacing(path) as writer:
+                for part in parts:
+                    if isinstance(part, IntactBatch):
+                        writer.add_batch(data[part.position : part.position + part.header.size_bytes])
+                        continue
+                    first = part.first_offset
+                    end = max(first, log_end) if part.end_offset is None else part.end_offset
+                    begin = min(max(first, log_start), end)
+                    until, count = max(begin, min(end, log_end)), 0
+                    if begin < until:
+                        async for record in read(partition, begin, until):
+                            writer.add(record)
+                            count += 1
+                        mended.append(Damage(number, path.name, begin, until))
+                    has_gaps = has_gaps or count < until - begin
+                    lost_here += [Damage(number, path.name, a, b) for a, b in ((first, begin), (until, end)) if a < b]
+                is_compacted = "compact" in known.lifetime.get("cleanup.policy", "")
+                known = replace(
+                    known.with_file_end(number, path.name, writer.end_offset_written),
+                    lost=[*known.lost, *(each for each in lost_here if each not in known.lost)],
+                    may_lack_deletions=known.may_lack_deletions or (is_compacted and has_gaps),
+                )
+                save(known)
+                if lost_here:
+                    files.keep_damaged(path, data)
+            lost += lost_here
+    return mended, lost

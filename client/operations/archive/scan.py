@@ -1,0 +1,92 @@
+"""Reads a file of a backup past its damage, and tells which offsets were in the damaged parts. Pure.
+
+The checksum of a batch covers neither its length nor its base offset. After a wrong length, the next batch is found by
+the fields that all batches of a backup share. A wrong base offset shows in the order of the batches.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from ....proto.errors import KafkaError
+from ....proto.records.batch import HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
+
+_MAGIC_AT: Final = 16
+_HEADER: Final = re.compile(rb"\x02.{26}\xff{14}", re.DOTALL)
+"""From the magic byte to producer id, epoch and sequence, which are all -1."""
+
+
+class IntactBatch(NamedTuple):
+    """A batch whose checksum and offsets are right."""
+
+    position: int
+    header: RecordBatchHeader
+
+
+class DamagedPart(NamedTuple):
+    """Bytes that are no intact batch, or that are missing at the end."""
+
+    position: int
+    first_offset: int
+    end_offset: int | None  # None: at the end of the last file of an older backup, which did not note it
+
+
+def scan_file(
+    data: bytes, first_offset: int, end_offset: int | None, next_file_offset: int | None
+) -> list[IntactBatch | DamagedPart]:
+    """Returns the parts of a file, in order. `end_offset` follows its last record, if the backup has noted that."""
+    limit = next_file_offset if end_offset is None else end_offset
+    found = [
+        batch
+        for batch in _checked_batches(data)
+        if first_offset <= batch.header.base_offset and (limit is None or batch.header.next_offset <= limit)
+    ]
+    parts: list[IntactBatch | DamagedPart] = []
+    position, offset = 0, first_offset
+    for index, batch in enumerate(found):
+        header = batch.header
+        following = found[index + 1].header.base_offset if index + 1 < len(found) else header.next_offset
+        is_too_high = offset < header.base_offset and offset <= following < header.next_offset
+        if header.base_offset < offset or is_too_high:
+            continue
+        if batch.position > position:
+            parts.append(DamagedPart(position, offset, header.base_offset))
+        parts.append(batch)
+        position, offset = batch.position + header.size_bytes, header.next_offset
+    if position < len(data) or not parts or (end_offset is not None and offset < end_offset):
+        parts.append(DamagedPart(position, offset, limit))
+    return parts
+
+
+def _checked_batches(data: bytes) -> Iterator[IntactBatch]:
+    position: int | None = 0
+    while position is not None and position < len(data):
+        header = _header_at(data, position)
+        if header is None:
+            position = _next_batch(data, position)
+        else:
+            yield IntactBatch(position, header)
+            position += header.size_bytes
+
+
+def _next_batch(data: bytes, damaged_at: int) -> int | None:
+    """Believes the damaged batch's length if it can: the value of a record may look like a batch."""
+    if damaged_at + HEADER_SIZE <= len(data):
+        end = damaged_at + parse_header(data, damaged_at).size_bytes
+        if end > damaged_at and _header_at(data, end) is not None:
+            return end
+    start = damaged_at + 1 + _MAGIC_AT
+    while (match := _HEADER.search(data, start)) is not None:
+        if _header_at(data, match.start() - _MAGIC_AT) is not None:
+            return match.start() - _MAGIC_AT
+        start = match.start() + 1
+    return None
+
+
+def _header_at(data: bytes, position: int) -> RecordBatchHeader | None:
+    try:
+        return check_batch(data, position) if position + HEADER_SIZE <= len(data) else None
+    except KafkaError:
+        return None
