@@ -3,6 +3,7 @@
 import grpc
 
 from klamm.proto import broker_pb2 as klamm_dot_proto_dot_broker__pb2
+from klamm.proto import digest_pb2 as klamm_dot_proto_dot_digest__pb2
 
 
 class BrokerStub(object):
@@ -33,6 +34,11 @@ class BrokerStub(object):
                 '/klamm.v1.Broker/Fetch',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
+                )
+        self.DigestReplica = channel.unary_unary(
+                '/klamm.v1.Broker/DigestReplica',
+                request_serializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaResponse.FromString,
                 )
         self.ListOffsets = channel.unary_unary(
                 '/klamm.v1.Broker/ListOffsets',
@@ -291,6 +297,13 @@ class BrokerServicer(object):
 
     def Fetch(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DigestReplica(self, request, context):
+        """Any replica reads and checks a part of its log, and returns digests of it.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -600,6 +613,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.SerializeToString,
             ),
+            'DigestReplica': grpc.unary_unary_rpc_method_handler(
+                    servicer.DigestReplica,
+                    request_deserializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaResponse.SerializeToString,
+            ),
             'ListOffsets': grpc.unary_unary_rpc_method_handler(
                     servicer.ListOffsets,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.ListOffsetsRequest.FromString,
@@ -900,6 +918,23 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/Fetch',
             klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def DigestReplica(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DigestReplica',
+            klamm_dot_proto_dot_digest__pb2.DigestReplicaRequest.SerializeToString,
+            klamm_dot_proto_dot_digest__pb2.DigestReplicaResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

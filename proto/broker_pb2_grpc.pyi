@@ -10,6 +10,7 @@ whole ends with a gRPC status and, in its trailing metadata, "klamm-error-code" 
 from collections import abc as _abc
 from grpc import aio as _aio
 from klamm.proto import broker_pb2 as _broker_pb2
+from klamm.proto import digest_pb2 as _digest_pb2
 import abc as _abc_1
 import grpc as _grpc
 import sys
@@ -48,6 +49,8 @@ class BrokerStub:
     "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _grpc.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]
+    DigestReplica: _grpc.UnaryUnaryMultiCallable[_digest_pb2.DigestReplicaRequest, _digest_pb2.DigestReplicaResponse]
+    """Any replica reads and checks a part of its log, and returns digests of it."""
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]
     GetMetadata: _grpc.UnaryUnaryMultiCallable[_broker_pb2.MetadataRequest, _broker_pb2.MetadataResponse]
     InitProducerId: _grpc.UnaryUnaryMultiCallable[_broker_pb2.InitProducerIdRequest, _broker_pb2.InitProducerIdResponse]
@@ -125,6 +128,8 @@ class BrokerAsyncStub(BrokerStub):
     "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _aio.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]  # type: ignore[assignment]
+    DigestReplica: _aio.UnaryUnaryMultiCallable[_digest_pb2.DigestReplicaRequest, _digest_pb2.DigestReplicaResponse]  # type: ignore[assignment]
+    """Any replica reads and checks a part of its log, and returns digests of it."""
     ListOffsets: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]  # type: ignore[assignment]
     GetMetadata: _aio.UnaryUnaryMultiCallable[_broker_pb2.MetadataRequest, _broker_pb2.MetadataResponse]  # type: ignore[assignment]
     InitProducerId: _aio.UnaryUnaryMultiCallable[_broker_pb2.InitProducerIdRequest, _broker_pb2.InitProducerIdResponse]  # type: ignore[assignment]
@@ -223,6 +228,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.FetchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.FetchResponse, _abc.Awaitable[_broker_pb2.FetchResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def DigestReplica(
+        self,
+        request: _digest_pb2.DigestReplicaRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_digest_pb2.DigestReplicaResponse, _abc.Awaitable[_digest_pb2.DigestReplicaResponse]]:
+        """Any replica reads and checks a part of its log, and returns digests of it."""
 
     @_abc_1.abstractmethod
     def ListOffsets(

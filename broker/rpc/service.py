@@ -48,6 +48,7 @@ from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
 from .clients import ServedParts
 from .description import leader_hint
+from .digests import DigestCalls
 from .errors import Context, abort, check_count
 from .groups import GroupCalls
 from .logins import GrpcLogins
@@ -110,7 +111,7 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
     )
 
 
-class BrokerService(SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer):
+class BrokerService(DigestCalls, SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer):
     """The gRPC service Broker. One instance serves all clients."""
 
     def __init__(

@@ -11,7 +11,7 @@ from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.offsets import offsets_by_time
 from ...client.operations.partitions import name_of
 from ...client.operations.status.health import is_under_replicated
-from ...client.operations.status.problems import fault_counts, line_of
+from ...client.operations.status.problems import fault_counts, line_of, of_topic
 from ...client.operations.wording import id_list
 from ...client.structs import (
     ConfigEntry,
@@ -259,7 +259,8 @@ def _cluster_state(admin: Admin) -> tuple[set[int], ProblemList]:
 
 
 def _problems_of(topic: TopicInfo, reported: ProblemList) -> list[Problem]:
-    return [problem for problem in (*reported.faults, *reported.notices) if problem.topic == topic.name]
+    found = of_topic(topic.name, reported)
+    return [*found.faults, *found.notices]
 
 
 def _state(topic: TopicInfo, full_brokers: set[int], reported: ProblemList) -> str:

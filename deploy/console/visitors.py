@@ -21,6 +21,7 @@ from ...client import AsyncAdmin
 from ...proto.transport.cancellation import end_tasks
 from .load import Load
 from .records.contents import Contents
+from .verification import Verifier
 from .watch.watcher import LocalNodes, Watcher
 
 COOKIE: Final = "klamm_console"
@@ -49,6 +50,7 @@ class Desk:
         self._admin: AsyncAdmin | None = None
         self.watcher: Final = Watcher(self.admin, nodes)
         self.load: Final = Load(settings, self.admin)
+        self.verifier: Final = Verifier(self.settings)
         self._watching: asyncio.Task[None] | None = None
 
     def admin(self) -> AsyncAdmin:
@@ -67,6 +69,7 @@ class Desk:
             if not self._watching.cancelled():
                 self._watching.result()
         await self.load.stop()
+        await self.verifier.stop()
         if self._admin is not None:
             await self._admin.close()
 

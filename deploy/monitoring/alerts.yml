@@ -1,5 +1,6 @@
 # Alerts for Prometheus: rule_files: [alerts.yml]. They work with Klamm, and with Apache Kafka behind a JMX exporter with
-# Strimzi's rules. kafka_cluster is a label of the scrape configuration (docs/monitoring.md).
+# Strimzi's rules, except those on metrics named klamm_.
+# kafka_cluster is a label of the scrape configuration (docs/monitoring.md).
 groups:
   - name: kafka
     rules:
@@ -56,6 +57,44 @@ groups:
         annotations:
           summary: "A replica that was not in sync became leader"
           description: "Acknowledged records may be lost."
+
+      - alert: KafkaRecordsUnreadable
+        expr: klamm_broker_problems{kind="unrepairable"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas, and finds no whole copy"
+          description: "Consumers may wait at the damage. Start the brokers with the other replicas, and run klamm status."
+
+      - alert: KafkaPartitionsWait
+        expr: klamm_broker_problems{kind=~"conflict|controllers_behind"} > 0 or klamm_controller_problems{kind=~"conflict|election_waits|controllers_behind"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} waits so that no record is lost ({{ $labels.kind }})"
+          description: "Delete nothing. klamm status says why it waits and what to do."
+
+      - alert: KafkaProblemLasts
+        expr: klamm_broker_problems{kind!~"unrepairable|conflict|controllers_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has reported a problem for five minutes ({{ $labels.kind }})"
+          description: "Damage is not repaired yet, a clock is wrong, or a leader cannot be reached. klamm status says what to do."
+
+      - alert: KafkaDiskDamagesData
+        expr: increase(klamm_broker_recoveries_total{kind="repaired"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged records"
+          description: "Nothing is lost, but the disk may be failing. Check it, and run klamm verify."
+
+      - alert: KafkaRecordsSetAside
+        expr: klamm_broker_notices{kind="set_aside"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps records that {{ $value }} replicas had to give up"
+          description: "They are kept only up to a limit. klamm status says how to export or drop them."
 
       - alert: KafkaIsrUnstable
         expr: sum by (kafka_cluster) (increase(kafka_server_replicamanager_isrshrinks_total[15m])) > 20 and sum by (kafka_cluster) (increase(kafka_server_replicamanager_isrexpands_total[15m])) > 20

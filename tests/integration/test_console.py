@@ -106,6 +106,17 @@ def test_every_page_answers(cluster: LocalCluster) -> None:
     visit(cluster, test)
 
 
+def test_the_replicas_of_a_topic_are_compared(cluster: LocalCluster) -> None:
+    async def test(client: httpx.AsyncClient) -> None:
+        await post(client, "/topics/orders/verify", "/topics/orders/verify")
+        while "<progress" in (page := (await client.get("/topics/orders/verify")).text):
+            assert 'http-equiv="refresh"' in page
+            await asyncio.sleep(0.02)
+        assert "Checked 3 replicas of 1 partition" in page and "all are whole and alike" in page
+
+    visit(cluster, test)
+
+
 def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page = (await client.get("/topics/orders/messages", params={"text": "ALERT", "start": "oldest"})).text

@@ -44,6 +44,7 @@ AFTER_THE_PROGRAMS: Final = (
     *_and_back("klamm broker kill 2", "klamm broker start 2"),
     *_and_back("klamm broker pause 2", "klamm broker resume 2"),
     *_and_back("klamm broker cut-off 2", "klamm broker reconnect 2"),
+    Step("klamm verify", "all are whole and alike"),
     Step("klamm controller", "kill", exit_code=2),
 )
 CONSOLE: Final = Step("klamm console", r"The console is at (\S+)")

@@ -35,6 +35,13 @@ def line_of(problem: Problem) -> str:
     return f"{subject_of(problem)}: {problem.message}"
 
 
+def of_topic(topic: str, reported: ProblemList) -> ProblemList:
+    """Returns what was reported about one topic."""
+    lists = (reported.faults, reported.notices, reported.events)
+    faults, notices, events = (tuple(each for each in listed if each.topic == topic) for listed in lists)
+    return ProblemList(faults, notices, events)
+
+
 def fault_lines(reported: ProblemList) -> list[str]:
     """Returns why the cluster is not healthy, or cannot be known to be."""
     lines = _lines(reported.faults, reported.faults_left_out, "more problem")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from starlette.datastructures import FormData
 from starlette.requests import Request
@@ -12,7 +13,8 @@ from starlette.routing import Route
 from ....client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ....client.consume.positions import EARLIEST, LATEST
 from ....client.operations.status.health import is_under_replicated
-from ....client.structs import ConfigEntry, TopicInfo
+from ....client.operations.status.problems import fault_counts, fault_lines, note_lines, of_topic
+from ....client.structs import ConfigEntry, ProblemList, TopicInfo
 from ..site import OFFSETS_MS_MAX, change, if_allowed, number_of, render, rows_of, text_of, visit_of
 
 
@@ -24,18 +26,24 @@ async def listing(request: Request) -> Response:
         for topic in await visit.admin().describe_topics()
         if wanted.lower() in topic.name.lower() and (internal or not topic.is_internal)
     ]
+    problems = partial(_problems, _reported(request))
     return render(
-        request, "topics.html", topics=rows_of(request, topics), wanted=wanted, internal=internal, problems=_problems
+        request, "topics.html", topics=rows_of(request, topics), wanted=wanted, internal=internal, problems=problems
     )
 
 
-def _problems(topic: TopicInfo) -> str:
+def _reported(request: Request) -> ProblemList:
+    """What the nodes reported when the cluster was last looked at. A page does not wait for controllers."""
+    view = visit_of(request).desk.watcher.view
+    return ProblemList() if view is None else view.reported
+
+
+def _problems(reported: ProblemList, topic: TopicInfo) -> str:
     """What an operator should know, or empty."""
     offline = sum(partition.leader is None for partition in topic.partitions)
     behind = sum(map(is_under_replicated, topic.partitions))
-    if offline:
-        return f"{offline} without a leader"
-    return f"{behind} under-replicated" if behind else ""
+    lacking = [f"{offline} without a leader"] if offline else [f"{behind} under-replicated"] * bool(behind)
+    return ", ".join((*lacking, *fault_counts(topic.name, reported)))
 
 
 async def topic_page(request: Request) -> Response:
@@ -49,9 +57,12 @@ async def topic_page(request: Request) -> Response:
     resource = ConfigResource(ConfigResourceType.TOPIC, name)
     settings = await if_allowed(admin.describe_configs([resource]))
     moves = await if_allowed(admin.list_partition_reassignments([(name, each.partition) for each in partitions.items]))
+    reported = of_topic(name, _reported(request))
     return render(
         request,
         "topic.html",
+        faults=fault_lines(reported),
+        notes=note_lines(reported),
         topic=topic,
         partitions=partitions,
         starts={partition.partition: each.offset for partition, each in starts.items() if each},
@@ -59,6 +70,16 @@ async def topic_page(request: Request) -> Response:
         settings=None if settings is None else sorted(settings[resource], key=_own_first),
         moves={partition.partition: each for partition, each in (moves or {}).items()},
     )
+
+
+async def verify_page(request: Request) -> Response:
+    verifier, name = visit_of(request).desk.verifier, request.path_params["topic"]
+    return render(request, "verify.html", name=name, verifier=verifier if verifier.topic == name else None)
+
+
+async def _verify(request: Request, _: FormData) -> str:
+    visit_of(request).desk.verifier.start(request.path_params["topic"])
+    return ""
 
 
 def _own_first(entry: ConfigEntry) -> tuple[bool, str]:
@@ -111,6 +132,8 @@ ROUTES = [
     Route("/topics", listing),
     Route("/topics", change(_create), methods=["POST"]),
     Route(_TOPIC, topic_page),
+    Route(f"{_TOPIC}/verify", verify_page),
+    Route(f"{_TOPIC}/verify", change(_verify), methods=["POST"]),
     Route(f"{_TOPIC}/delete", change(_delete), methods=["POST"]),
     Route(f"{_TOPIC}/partitions", change(_add_partitions), methods=["POST"]),
     Route(f"{_TOPIC}/settings", change(_configure), methods=["POST"]),

@@ -161,10 +161,12 @@ function replica(partition, name, broker, process = "running") {
   let role = leads ? "leads" : believes ? "believes it leads" : isInSync ? "in sync" : "not in sync";
   const isMissed = isInSync && process !== "running"; // the controllers have not noticed it yet
   if (isMissed) role += `, but ${process}`;
+  const fault = partition.faults[broker];
+  if (fault) role += `, ${fault}`;
   // An old leader may have taken records that nobody copies.
   const difference = behind > 0 && !isInSync ? ` −${behind}` : behind < 0 && believes ? ` +${-behind}` : "";
   const place = difference || (end === undefined ? "" : ` ${end}`);
-  const shown = element("span", role, `replica ${isMissed || !isInSync ? "behind" : leads ? "leader" : "in-sync"}`);
+  const shown = element("span", role, `replica ${isMissed || fault || !isInSync ? "behind" : leads ? "leader" : "in-sync"}`);
   if (before.get(`${name} ${broker}`) !== undefined && before.get(`${name} ${broker}`) !== role) cell.classList.add("changed");
   before.set(`${name} ${broker}`, role);
   shown.append(element("small", place));
@@ -244,6 +246,13 @@ function draw(view, processes = {}) {
   for (const [id, state] of Object.entries(view.controllers)) seen[`controller-${id}`] = state;
   drawNodes(view, { ...seen, ...processes });
   drawPartitions(view, { ...seen, ...processes });
+  drawReported(view);
+}
+
+function drawReported({ faults, notes }) {
+  const lines = [...faults.map((text) => element("li", text, "bad")), ...notes.map((text) => element("li", text))];
+  replaceIfChanged(find("reported-list"), lines);
+  find("reported").hidden = lines.length === 0;
 }
 
 function drawLoad(load, view, processes) {

@@ -7,25 +7,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from ....client.operations.wording import partition_list
-from .view import CUT_OFF, BrokerView, ClusterView, PartitionView
+from .problem_events import problem_events
+from .view import CUT_OFF, BrokerView, ClusterView, Event, PartitionView
 
 _KINDS: Final = ("leader", "moved", "left", "joined")
 """What can happen to partitions, in the order in which it is reported."""
-
-
-@dataclass(frozen=True, slots=True)
-class Event:
-    """Something that happened. `lesson` is a section of the page "Learn", `rule` a number in docs/rules.md."""
-
-    kind: str  # "bad", "good" or "info"
-    title: str
-    why: str
-    lesson: str
-    rule: int | None = None
 
 
 def events_between(old: ClusterView, new: ClusterView) -> list[Event]:
@@ -35,6 +24,7 @@ def events_between(old: ClusterView, new: ClusterView) -> list[Event]:
         *_controller(old, new),
         *_brokers(old, new),
         *_topics(old, new),
+        *problem_events(old.reported, new.reported),
         *_partitions(old, new),
     ]
 

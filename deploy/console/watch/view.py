@@ -1,13 +1,27 @@
-"""The state of a cluster at one moment, as the page "Live" shows it. Pure."""
+"""The state of a cluster at one moment, as the page "Live" shows it, and the events that lead there. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
+
+from ....client.operations.status.problems import fault_lines, note_lines
+from ....client.structs import ProblemList
 
 CUT_OFF: Final = "cut off"
 """The state of a process that runs, but that no other node reaches."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """Something that happened. `lesson` is a section of the page "Learn", `rule` a number in docs/rules.md."""
+
+    kind: str  # "bad", "good" or "info"
+    title: str
+    why: str
+    lesson: str
+    rule: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +53,8 @@ class PartitionView:
     log_ends: Mapping[int, int] = field(default_factory=dict)
     stale_leaders: tuple[int, ...] = ()
     """Brokers that still act as its leader, because they do not know of the new one yet."""
+    faults: Mapping[int, str] = field(default_factory=dict)
+    """What is wrong with a replica in a few words, by broker."""
 
     @property
     def name(self) -> str:
@@ -60,6 +76,9 @@ class ClusterView:
     """The numbers for which a broker and a controller are one process."""
     left_out: int = 0
     """Partitions that are not shown because there are too many."""
+    reported: ProblemList = field(default_factory=ProblemList)
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self)
+        plain = asdict(replace(self, reported=ProblemList()))
+        del plain["reported"]
+        return {**plain, "faults": fault_lines(self.reported), "notes": note_lines(replace(self.reported, events=()))}

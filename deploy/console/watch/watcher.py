@@ -16,10 +16,12 @@ from ....client.consume.positions import LATEST
 from ....client.operations.status.cluster_status import UNREACHABLE
 from ....client.operations.status.health import is_under_replicated
 from ....client.operations.status.outages import REACHABLE, outages
-from ....client.structs import ClusterInfo, PartitionInfo
+from ....client.operations.status.problems import state_of
+from ....client.structs import ClusterInfo, PartitionInfo, ProblemList
 from ....proto.errors import KafkaError
-from .events import Event, events_between
-from .view import BrokerView, ClusterView, PartitionView
+from .events import events_between
+from .problem_events import with_last_known
+from .view import BrokerView, ClusterView, Event, PartitionView
 
 logger = logging.getLogger(__name__)
 
@@ -144,7 +146,8 @@ class Watcher:
 
     async def _look(self) -> _Seen:
         cluster = await self._metadata(self._nodes.processes())
-        shown = most_urgent(self._partitions, PARTITIONS_MAX)
+        faults = _replica_faults(cluster.problems)
+        shown = most_urgent(self._partitions, PARTITIONS_MAX, faults.keys())
         left_out = len(self._partitions) - len(shown)
         high_watermarks = await self._high_watermarks(shown)
         # A broker says it of all its partitions. If they are many, that would keep it from its work.
@@ -169,10 +172,22 @@ class Watcher:
             partitions=self._partitions,
             controllers=_controllers(cluster, processes),
             combined=self._nodes.combined(),
+            reported=self._last_known(cluster),
         )
-        partitions = tuple(_with_offsets(each, high_watermarks, replicas) for each in shown)
+        partitions = tuple(
+            replace(_with_offsets(each, high_watermarks, replicas), faults=faults.get((each.topic, each.partition), {}))
+            for each in shown
+        )
         found = outages(cluster, self._described, whole.controllers, whole.combined)
-        return _Seen(whole, replace(whole, partitions=partitions, left_out=left_out), found)
+        return _Seen(whole, replace(whole, partitions=partitions, left_out=left_out, reported=cluster.problems), found)
+
+    def _last_known(self, cluster: ClusterInfo) -> ProblemList:
+        if self._whole is None:
+            return cluster.problems
+        silent = {*cluster.problems.unheard_brokers, *(each.broker_id for each in cluster.brokers if each.fenced)}
+        return with_last_known(
+            self._whole.reported, cluster.problems, lambda node: cluster.controller_id is None or node in silent
+        )
 
     async def _metadata(self, processes: Mapping[str, str]) -> ClusterInfo:
         """Updates `self._partitions` if the metadata has changed. One broker is asked for both, so that they match.
@@ -223,16 +238,28 @@ class _Seen(NamedTuple):
     outages: Sequence[str] = ()
 
 
-def most_urgent(partitions: tuple[PartitionView, ...], count: int) -> tuple[PartitionView, ...]:
+def most_urgent(
+    partitions: tuple[PartitionView, ...], count: int, faulty: Set[Name] = frozenset()
+) -> tuple[PartitionView, ...]:
     """At most `count` of them, in their order. If there are more, those with problems are preferred."""
     if len(partitions) <= count:
         return partitions
-    places = sorted(range(len(partitions)), key=lambda place: _is_well(partitions[place]))[:count]
+    places = sorted(range(len(partitions)), key=lambda place: _is_well(partitions[place], faulty))[:count]
     return tuple(partitions[place] for place in sorted(places))
 
 
-def _is_well(partition: PartitionView) -> bool:
+def _is_well(partition: PartitionView, faulty: Set[Name]) -> bool:
+    if (partition.topic, partition.partition) in faulty:
+        return False
     return partition.leader is not None and not is_under_replicated(partition)
+
+
+def _replica_faults(reported: ProblemList) -> dict[Name, dict[int, str]]:
+    found: dict[Name, dict[int, str]] = {}
+    for fault in reported.faults:
+        if fault.topic is not None and fault.partition is not None and fault.broker_id is not None:
+            found.setdefault((fault.topic, fault.partition), {})[fault.broker_id] = state_of(fault)
+    return found
 
 
 def _partition(info: PartitionInfo) -> PartitionView:

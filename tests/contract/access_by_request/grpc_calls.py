@@ -30,6 +30,7 @@ from harness.record_batches import record_batch
 from klamm.cluster.security.acls import Operation, PatternType, Permission, ResourceType
 from klamm.proto import broker_pb2 as messages
 from klamm.proto import command_pb2 as commands
+from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_TOPIC
 from klamm.proto.security_pb2 import (
     AccessControlEntry,
@@ -134,6 +135,7 @@ GRPC_CALLS: Final = (
     Row(api="Produce", rights=(WRITE_TOPIC,), request=_produce),
     Row(api="ProduceStream", rights=(WRITE_TOPIC,), request=_produce),
     Row(api="Fetch", rights=(READ_TOPIC,), request=_fetch),
+    Row(api="DigestReplica", rights=(READ_TOPIC,), request=lambda r: DigestReplicaRequest(topic=r.name)),
     Row(api="ListOffsets", rights=(DESCRIBE_TOPIC,), request=_list_offsets),
     Row(api="GetMetadata", rights=(DESCRIBE_TOPIC,), request=lambda r: messages.MetadataRequest(topics=[r.name])),
     Row(

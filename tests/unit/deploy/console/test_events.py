@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from klamm.deploy.console.pages.learn import RULES
-from klamm.deploy.console.watch.events import Event, events_between
-from klamm.deploy.console.watch.view import CUT_OFF, BrokerView, ClusterView, PartitionView
+from klamm.deploy.console.watch.events import events_between
+from klamm.deploy.console.watch.view import CUT_OFF, BrokerView, ClusterView, Event, PartitionView
 from klamm.deploy.machine.node_process import ProcessState
 
 BROKERS = tuple(BrokerView(number, f"127.0.0.1:{9191 + number}", fenced=False) for number in (1, 2, 3))
