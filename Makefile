@@ -101,8 +101,8 @@ check: dev proto-check  ## check style, types and layers
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds; SEED=17 or HISTORY=17 prints the events of one
-	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(HISTORY),--history $(HISTORY),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000)))
+simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds; SEED=17 or HISTORY=17 prints the events of one; DAMAGE=all damages files in every run
+	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(HISTORY),--history $(HISTORY),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000))) $(if $(DAMAGE),--damage $(DAMAGE))
 
 mutants: dev  ## check that the simulator finds each planted bug within LIMIT=2000 seeds; NAMES="..." selects some
 	PYTHONPATH=tests $(BIN)/python -m simulator.mutants --seeds $(or $(LIMIT),2000) --write $(NAMES)

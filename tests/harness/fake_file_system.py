@@ -13,6 +13,7 @@ import threading
 from dataclasses import dataclass, field
 from random import Random
 
+from harness.bad_sectors import BadSectors
 from klamm.cluster.process.file_system import DiskSpace, FileStatus
 from klamm.proto.records.batch import Buffer
 
@@ -27,6 +28,7 @@ class _File:
     durable: bytes = b""
     modified_ms: int = 0
     locked: bool = False
+    bad: BadSectors | None = None
 
 
 @dataclass
@@ -82,6 +84,38 @@ class FakeFileSystem:
     def flip_bit(self, path: str, bit: int) -> None:
         """Flips one bit, as a decaying disk does."""
         self.files[path].data[bit // 8] ^= 1 << bit % 8
+
+    def contents(self) -> dict[str, bytes]:
+        """All files by their paths, whether they can be read or not."""
+        return {path: bytes(file.data) for path, file in self.files.items()}
+
+    def overwrite(self, path: str, content: bytes | None) -> None:
+        """Gives a file another content behind the process's back, for good. None removes it: as after `rm`, a process
+        that has it open keeps the old one."""
+        folder = _parent(path)
+        if content is None:
+            del self.files[path]
+            self._durable_names.get(folder, {}).pop(path, None)
+            return
+        while folder not in self._durable_folders or folder not in self.folders:
+            self.folders.add(folder)
+            self._durable_folders.add(folder)
+            folder = _parent(folder)
+        file = self._durable_names.setdefault(_parent(path), {})[path] = self.files.setdefault(path, _File())
+        file.data[:], file.durable, file.bad = content, content, None
+
+    def lose_folder(self, path: str) -> None:
+        """Removes a folder with all that is in it, for good."""
+        self.folders = {each for each in self.folders if not (each + "/").startswith(path + "/")}
+        self.files = {each: file for each, file in self.files.items() if not each.startswith(path + "/")}
+        for folder in [each for each in self._durable_names if (each + "/").startswith(path + "/")]:
+            del self._durable_names[folder]
+
+    def fail_sector(self, path: str, begin: int, end: int) -> None:
+        """Reading these bytes gives EIO until they are written again."""
+        file = self.files[path]
+        file.bad = file.bad or BadSectors()
+        file.bad.ranges.append((begin, end))
 
     def copy(self) -> FakeFileSystem:
         """The same files and folders on another disk, all synced."""
@@ -170,6 +204,8 @@ class FakeFileSystem:
     def pread(self, descriptor: int, size: int, position: int, /) -> bytes:
         file, path = self._open[descriptor]
         self._maybe_fail("pread", path)
+        if file.bad is not None:
+            file.bad.check(position, position + size, path)
         return bytes(file.data[position : position + size])
 
     def pwrite(self, descriptor: int, data: Buffer, position: int, /) -> int:
@@ -189,6 +225,8 @@ class FakeFileSystem:
         file.data.extend(bytes(max(position - len(file.data), 0)))
         file.data[position : position + len(content)] = content
         file.modified_ms = self.now_ms
+        if file.bad is not None:
+            file.bad.written(position, position + len(content))
         if killed:
             raise Killed
         return len(content)
@@ -199,6 +237,8 @@ class FakeFileSystem:
         self._step()
         file.data.extend(bytes(max(size - len(file.data), 0)))
         del file.data[size:]
+        if file.bad is not None:
+            file.bad.truncated(size)
         file.modified_ms = self.now_ms
 
     def sync(self, descriptor: int, /) -> None:
@@ -229,7 +269,12 @@ class FakeFileSystem:
 
     def set_modified(self, path: str, modified_ms: int) -> None:
         self._step()
-        self.files[path].modified_ms = modified_ms
+        self._existing(path).modified_ms = modified_ms
+
+    def _existing(self, path: str) -> _File:
+        if path not in self.files:
+            raise FileNotFoundError(errno.ENOENT, "no such file", path)
+        return self.files[path]
 
     def is_folder(self, path: str) -> bool:
         return path in self.folders
@@ -256,13 +301,13 @@ class FakeFileSystem:
             for path in [path for path in self.files if path.startswith(below)]:
                 self.files[target + path[len(source) :]] = self.files.pop(path)
             return
+        self._existing(source)
         self.files[target] = self.files.pop(source)
 
     def remove(self, path: str, /) -> None:
         self._maybe_fail("remove", path)
         self._step()
-        if path not in self.files:
-            raise FileNotFoundError(errno.ENOENT, "no such file", path)
+        self._existing(path)
         del self.files[path]
 
     def remove_tree(self, path: str) -> None:

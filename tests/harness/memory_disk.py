@@ -6,9 +6,11 @@ the last sync may be lost or kept, but is never half written. `crash_after` choo
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 from random import Random
 
+from harness.bad_sectors import BadSectors
 from klamm.controller.raft.durable_files import JournalFile, Lock
 
 SECTOR = 512
@@ -22,6 +24,7 @@ class _File:
     def __init__(self, content: bytes) -> None:
         self.durable = bytearray(content)
         self.current = bytearray(content)
+        self.bad = BadSectors()
         self.unsynced: list[tuple[int, bytes] | int] = []  # (offset, data) of a write, or the size after a truncation
 
     def lose_power(self, random: Random) -> None:
@@ -89,6 +92,26 @@ class MemoryDisk:
         file.current[offset] ^= 0xFF
         file.durable, file.unsynced = bytearray(file.current), []
 
+    def contents(self) -> dict[str, bytes]:
+        """All files by their paths, whether they can be read or not."""
+        return {str(path): bytes(file.current) for path, file in self._files.items()}
+
+    def overwrite(self, path: str, content: bytes | None) -> None:
+        """Gives a file another content behind the process's back, for good. None removes it."""
+        if content is None:
+            del self._files[Path(path)]
+            return
+        file = self._files.setdefault(Path(path), _File(b""))
+        file.current, file.durable, file.unsynced, file.bad = bytearray(content), bytearray(content), [], BadSectors()
+
+    def lose_folder(self, path: str) -> None:
+        """Removes a folder with all that is in it."""
+        self._files = {each: file for each, file in self._files.items() if not each.is_relative_to(path)}
+
+    def fail_sector(self, path: str, begin: int, end: int) -> None:
+        """Reading this file gives EIO until these bytes are written again."""
+        self._files[Path(path)].bad.ranges.append((begin, end))
+
     def about_to_write(self) -> bool:
         """Counts an operation. True if the process dies during it. :raises OSError: the disk fails."""
         self.operations += 1
@@ -103,7 +126,10 @@ class MemoryDisk:
 
     def read(self, path: Path) -> bytes | None:
         file = self._files.get(path)
-        return None if file is None else bytes(file.current)
+        if file is None:
+            return None
+        file.bad.check(0, len(file.current), path)
+        return bytes(file.current)
 
     def replace(self, path: Path, data: bytes) -> None:
         if self.about_to_write():
@@ -113,6 +139,8 @@ class MemoryDisk:
         self._files[path] = _File(data)
 
     def open(self, path: Path) -> JournalFile:
+        if path not in self._files:
+            raise FileNotFoundError(errno.ENOENT, "no such file", str(path))
         return _Handle(self, self._files[path], self._random)
 
     def names(self, folder: Path) -> list[str]:
@@ -144,6 +172,7 @@ class _Handle:
         file = self._file
         _write(file.current, offset, data)
         file.unsynced.append((offset, data))
+        file.bad.written(offset, offset + len(data))
         if dies:
             raise DiskDiedError
 
@@ -152,6 +181,7 @@ class _Handle:
             raise DiskDiedError
         del self._file.current[size:]
         self._file.unsynced.append(size)
+        self._file.bad.truncated(size)
 
     def sync(self) -> None:
         if self._disk.about_to_write():

@@ -3,6 +3,7 @@
     python -m simulator --seeds 1000 [--first 0] [--jobs 2]    exit code 1 if a rule was broken
     python -m simulator --seed 17 [--log]                      repeat one run, and print its events
     python -m simulator --history 17 [--log]                   the same for a history of transactions
+    python -m simulator --damage segments,files ...            every run has damage of these kinds; or "all", or "none"
 
 Each seed is a run of a whole cluster, and two histories of transactions. A failing run of the cluster is reduced to the
 faults that it needs. The logs of failed runs are kept under build/simulator/. A seed gives the same run on every
@@ -16,9 +17,10 @@ import logging
 import os
 import sys
 
-from simulator.campaign import campaign, story
+from simulator.campaign import Kinds, campaign, story
+from simulator.damage.scripts import KINDS
 from simulator.run import run_plan
-from simulator.schedule import draw
+from simulator.schedule import draw_mixed
 from simulator.worlds.transactions import play
 
 
@@ -30,18 +32,26 @@ def main() -> int:
     parser.add_argument("--history", type=int, help="this history of transactions alone, with its story")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="worker processes")
     parser.add_argument("--log", action="store_true", help="with --seed or --history: what the nodes log, too")
+    parser.add_argument("--damage", type=_kinds, help=f"in every run: all, none, or some of {','.join(KINDS)}")
     given = parser.parse_args()
     if given.seed is not None:
-        return tell(given.seed, log=given.log)
+        return tell(given.seed, given.damage, log=given.log)
     if given.history is not None:
         return tell_history(given.history, log=given.log)
-    return campaign(range(given.first, given.first + given.seeds), given.jobs)
+    return campaign(range(given.first, given.first + given.seeds), given.jobs, given.damage)
 
 
-def tell(seed: int, *, log: bool) -> int:
+def _kinds(text: str) -> tuple[str, ...]:
+    kinds = {"all": KINDS, "none": ()}.get(text, tuple(text.split(",")))
+    if unknown := set(kinds) - set(KINDS):
+        raise argparse.ArgumentTypeError(f"there is no damage of the kind {min(unknown)}")
+    return kinds
+
+
+def tell(seed: int, damage: Kinds, *, log: bool) -> int:
     """Runs one seed and prints its log; if it fails, the log of the shortest failing run that was found."""
     _log(log)
-    plan = draw(seed)
+    plan = draw_mixed(seed, damage)
     print(f"seed {seed}: {plan.brokers} brokers, delays {plan.delays_ms} ms, topics {plan.topics}")
     outcome = run_plan(plan, with_digest=True)
     print(outcome.transcript, end="")
@@ -49,7 +59,7 @@ def tell(seed: int, *, log: bool) -> int:
     if outcome.error is None:
         print("every rule held")
         return 0
-    print(story(seed))
+    print(story(seed, damage))
     return 1
 
 

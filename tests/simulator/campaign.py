@@ -12,11 +12,12 @@ import multiprocessing
 import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from simulator.run import run_plan
-from simulator.schedule import draw
+from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
 from simulator.worlds.transactions import play
 
@@ -24,6 +25,9 @@ FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
 _SEEDS_A_TASK: Final = 5
 _SEEDS_A_WORD: Final = 1_000
 _HISTORIES: Final = 2
+
+Kinds = tuple[str, ...] | None
+"""The kinds of damage in every run; None: some runs have damage of any kind."""
 
 
 class Result(NamedTuple):
@@ -49,12 +53,12 @@ def histories_of(seed: int) -> range:
     return range(seed * _HISTORIES, (seed + 1) * _HISTORIES)
 
 
-def story(seed: int) -> str:
+def story(seed: int, damage: Kinds = None) -> str:
     """The log of a failing seed, reduced to as few faults as possible."""
     level = logging.root.manager.disable
     logging.disable(logging.CRITICAL)
     try:
-        first = run_plan(draw(seed))
+        first = run_plan(draw_mixed(seed, damage))
         if first.error is None:
             return f"seed {seed} did not fail again: the run is not the same every time, which is a bug by itself"
         shortest = shrink(first)
@@ -65,7 +69,7 @@ def story(seed: int) -> str:
         f"with {len(shortest.plan.faults)} of its {len(first.plan.faults)} faults: {shortest.error}",
         *(f"  at {fault.at_ms} ms {fault.kind} choice={fault.choice}" for fault in shortest.plan.faults),
         shortest.transcript,
-        _again("SEED", seed),
+        _again("SEED", seed) + ("" if damage is None else f" DAMAGE={','.join(damage) or 'none'}"),
     ]
     return "\n".join(lines)
 
@@ -83,7 +87,7 @@ def _again(kind: str, seed: int) -> str:
     return f"again: make simulate {kind}={seed}"
 
 
-def run_seeds(seeds: Iterable[int]) -> list[Result]:
+def run_seeds(seeds: Iterable[int], damage: Kinds = None) -> list[Result]:
     """Runs in a worker process."""
     logging.disable(logging.CRITICAL)
     if not gc.get_freeze_count():
@@ -91,14 +95,14 @@ def run_seeds(seeds: Iterable[int]) -> list[Result]:
         gc.disable()  # that one collection is enough, for the histories that came before, too
     results = []
     for seed in seeds:
-        results.append(_run_cluster(seed))
+        results.append(_run_cluster(seed, damage))
         results += map(_run_history, histories_of(seed))
     return results
 
 
-def _run_cluster(seed: int) -> Result:
+def _run_cluster(seed: int, damage: Kinds) -> Result:
     began = time.process_time()
-    outcome = run_plan(draw(seed))
+    outcome = run_plan(draw_mixed(seed, damage))
     error = None if outcome.error is None else f"{type(outcome.error).__name__}: {outcome.error}"
     spent = time.process_time() - began
     return Result(seed, error, spent, outcome.simulated_s, len(outcome.plan.faults), outcome.acked)
@@ -114,7 +118,7 @@ def _run_history(seed: int) -> Result:
     return Result(seed, None, spent, world.loop.now_s - 1_000, world.fault_count, transactions=count)
 
 
-def campaign(seeds: range, jobs: int) -> int:
+def campaign(seeds: range, jobs: int, damage: Kinds = None) -> int:
     """Runs all seeds and prints a summary. :returns: the exit code."""
     began = time.monotonic()
     tasks = [seeds[place : place + _SEEDS_A_TASK] for place in range(0, len(seeds), _SEEDS_A_TASK)]
@@ -122,7 +126,7 @@ def campaign(seeds: range, jobs: int) -> int:
     seeds_done = 0
     context = multiprocessing.get_context("spawn")
     with ProcessPoolExecutor(jobs, mp_context=context) as workers:
-        for task, some in zip(tasks, workers.map(run_seeds, tasks), strict=True):
+        for task, some in zip(tasks, workers.map(partial(run_seeds, damage=damage), tasks), strict=True):
             results += some
             for result in some:
                 if result.error is not None:
@@ -140,7 +144,7 @@ def campaign(seeds: range, jobs: int) -> int:
     FOLDER.mkdir(parents=True, exist_ok=True)
     for result in failed[:5]:
         path = FOLDER / f"{result.name.replace(' ', '-')}.txt"
-        text = story(result.seed) if result.transactions is None else story_of_history(result.seed)
+        text = story(result.seed, damage) if result.transactions is None else story_of_history(result.seed)
         path.write_text(text, encoding="utf-8")
         print(f"{result.name}: its story is in {path}")
     return 1 if failed else 0

@@ -20,6 +20,7 @@ from klamm.client.structs import ConfigResource, ConfigResourceType
 from klamm.cluster.image import MetadataImage
 from simulator.access_faults import forbid, permit
 from simulator.administration import operate
+from simulator.damage.faults import DAMAGE_FAULTS
 from simulator.ledger import Place
 from simulator.machine.network import End
 from simulator.machine.process import Process
@@ -172,7 +173,8 @@ def _may_lose_its_disk(world: ClusterWorld, victim: BrokerNode) -> bool:
         for broker in world.brokers.values()
         if broker is not victim and broker.serving and broker.epoch > broker.lost_data_in_epoch
     }
-    return all(safe & set(partition.isr) for _, partition in image.partitions())
+    is_replicated = all(safe & set(partition.isr) for _, partition in image.partitions())
+    return is_replicated and not world.damage.has_last_copies(victim)
 
 
 def power_broker(world: ClusterWorld, random: Random) -> None:
@@ -423,6 +425,9 @@ def bit_flip(world: ClusterWorld, random: Random) -> None:
     sizes = [(path, size) for path, size in sizes if size]
     if sizes:
         path, size = random.choice(sizes)
+        if world.damage.is_expected:
+            world.damage.flip_bit(broker, path, random.randrange(size * 8))
+            return
         world.transcript.note(f"bit_flip {broker.name} {path}")
         broker.disk.flip_bit(path, random.randrange(size * 8))
 
@@ -435,6 +440,7 @@ def clock_jump(world: ClusterWorld, random: Random) -> None:
         by_ms = random.choice((-3_600_000, -5_000, 5_000, 3_600_000, 40 * 86_400_000))
         world.transcript.note(f"clock_jump {node.name} by_ms={by_ms}")
         node.process.wall_offset_ms += by_ms
+        world.damage.has_moved_clocks = True
 
 
 # --- the operator --------------------------------------------------------------------------------------------
@@ -598,6 +604,7 @@ FAULTS: Final[dict[str, Inject]] = {
         *(mend, disk_write_fails, disk_sync_fails, disk_full, disk_heals, bit_flip, clock_jump, reassign, preferred),
         *(min_isr, retention, compaction, add_partitions, add_broker, create_topic, delete_topic, calm),
         *(uneven, cut_one_follower, delete_records, disks_full, forbid, permit, throttle, unthrottle),
+        *DAMAGE_FAULTS,
     )
 }
 

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, replace
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from klamm.client import NewTopic
 from simulator.access_faults import keep_permitting
+from simulator.damage.operator import Operator
+from simulator.damage.scripts import SCRUB_SETTINGS
 from simulator.faults import FAULTS, heal
 from simulator.machine.loop import _Handle
 from simulator.oracles import Oracles
-from simulator.schedule import Plan
+from simulator.oracles.durability.auditor import keep_reading
+from simulator.schedule import Plan, Topic, draw
 from simulator.throttles import keep_unthrottling
 from simulator.topic_creation import create_topics
 from simulator.workload import Workload
@@ -21,6 +24,8 @@ from simulator.worlds.cluster import ClusterWorld, simulate
 
 STEP_S: Final = 0.01
 _HEALED_WITHIN_S: Final = 90.0
+
+Script = Callable[[ClusterWorld], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,29 +44,46 @@ class Outcome:
 class Run:
     """Runs one plan in a world."""
 
-    def __init__(self, world: ClusterWorld, plan: Plan) -> None:
+    def __init__(self, world: ClusterWorld, plan: Plan, script: Script | None = None) -> None:
+        """`script` runs after the faults of the plan, and before the healing."""
         self.world = world
         self.plan = plan
+        self._script = script
         self.oracles = Oracles(world)
         self.workload = Workload(world, plan.workload)
         self._watching: _Handle | None = None
         self._breach: Exception | None = None
+        self._task: asyncio.Task[None] | None = None
 
     async def go(self) -> None:
         """Runs the whole plan. :raises Breach: a rule was broken. :raises AssertionError: a step did not
         end in time."""
+        self._task = asyncio.current_task()
+        try:
+            await self._go()
+        except asyncio.CancelledError:
+            self._check()
+            raise
+
+    async def _go(self) -> None:
         world, plan = self.world, self.plan
         world.network.delays_ms = plan.delays_ms
         world.broker_properties |= plan.broker_settings
         world.controller_settings |= plan.controller_settings
         if plan.has_rights:
             self.oracles.watch_access()
+        if plan.has_damage:
+            self.oracles.watch_damage()
         self.oracles.watch_progress()
         world.start()
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
         await self._create_topics()
         self._watch_later()
         self.workload.start()
+        undoing = []
+        operator = Operator(world)
+        if plan.has_damage:
+            undoing += map(world.loop.create_task, (operator.keep_watching(), keep_reading(world)))
         began_s = world.loop.time()
         for fault in plan.faults:
             await asyncio.sleep(max(0.0, began_s + fault.at_ms / 1000 - world.loop.time()))
@@ -69,9 +91,12 @@ class Run:
             world.transcript.note(f"fault {fault.kind}")
             FAULTS[fault.kind](world, Random(fault.choice))
             self.oracles.check_progress()
+        if self._script is not None:
+            await self._script(world)
         await asyncio.sleep(0.25)
+        if plan.has_damage:
+            operator.heal()
         await heal(world)
-        undoing = []
         if plan.has_rights:
             undoing.append(world.loop.create_task(keep_permitting(world)))
         if plan.has_throttles:
@@ -81,6 +106,7 @@ class Run:
         await self._until_healed()
         for task in undoing:
             task.cancel()
+        world.tasks += undoing
         self._check()
         if self._watching is not None:
             self._watching.cancel()
@@ -111,6 +137,8 @@ class Run:
             self.oracles.step()
         except Exception as error:  # noqa: BLE001 - `_check` raises it
             self._breach = error
+            if self._task is not None:
+                self._task.cancel()  # it may be waiting for something that the breach prevents
         else:
             self._watch_later()
 
@@ -129,7 +157,39 @@ class Run:
             await asyncio.sleep(0.1)
 
 
-def run_plan(plan: Plan, around: Callable[[ClusterWorld], None] | None = None, *, with_digest: bool = False) -> Outcome:
+def run_script(
+    script: Script, *, seed: int = 0, topic_configs: Mapping[str, str] | None = None, **changes: Any
+) -> Outcome:
+    """For tests: runs three brokers with clients, all oracles, and no other faults than those of `script`, which finds
+    the means to damage files in `world.damage`. The topics are "t" and "compacted", with one partition each.
+
+    :param changes: other values for the fields of the `Plan`.
+    :raises AssertionError: a rule was broken, or the cluster did not heal.
+    """
+    drawn, configs = draw(seed), {"min.insync.replicas": "2", "segment.bytes": "1000", **(topic_configs or {})}
+    compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.1", "delete.retention.ms": "1000"}
+    fields: dict[str, Any] = {
+        "brokers": 3,
+        "topics": (Topic("t", 1, 3, configs), Topic("compacted", 1, 3, compacted | configs)),
+        "delays_ms": (0.2, 0.5),
+        "faults": (),
+        "has_damage": True,
+        **changes,
+        "broker_settings": {**drawn.broker_settings, **SCRUB_SETTINGS, **changes.get("broker_settings", {})},
+    }
+    outcome = run_plan(replace(drawn, **fields), script=script)
+    if outcome.error is not None:
+        raise AssertionError(f"{outcome.error}\n{outcome.transcript}") from outcome.error
+    return outcome
+
+
+def run_plan(
+    plan: Plan,
+    around: Callable[[ClusterWorld], None] | None = None,
+    *,
+    with_digest: bool = False,
+    script: Script | None = None,
+) -> Outcome:
     """Runs a plan to its end or to the first breach. `around` may change the world before it starts (mutants)."""
     worlds: list[ClusterWorld] = []
 
@@ -139,7 +199,7 @@ def run_plan(plan: Plan, around: Callable[[ClusterWorld], None] | None = None, *
         if around is not None:
             around(world)
         try:
-            await Run(world, plan).go()
+            await Run(world, plan, script).go()
         except Exception as error:
             world.transcript.note(f"breach {error}")
             raise

@@ -11,6 +11,8 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Final
 
+from simulator.damage import scripts
+
 PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
     "kills": ("kill_broker", "kill_broker", "kill_controller", "restart", "restart", "kill_all", "crash_client"),
     "network": (
@@ -127,6 +129,8 @@ LASTING: Final = 0.04
 """The share of runs whose last faults stay for `LASTING_MS`, so that the healthy nodes must make progress without the
 others. Such a run costs twice as much."""
 LASTING_MS: Final = 10_000
+DAMAGED: Final = 0.4
+"""The share of runs with damage (`damage/scripts.py`), drawn by itself, too."""
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -162,6 +166,8 @@ class Plan:
     """The seed of the clients' choices."""
     broker_settings: Mapping[str, str] = field(default_factory=dict)
     controller_settings: Mapping[str, str] = field(default_factory=dict)
+    has_damage: bool = False
+    """True if files may be damaged. Then the scrub is fast, and the promise (rule 45) is checked."""
 
     @property
     def has_rights(self) -> bool:
@@ -230,6 +236,30 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         broker_settings=_drawn(random, BROKER_SETTINGS) | (AUTHORIZER if has_rights else {}),
         controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_rights else {}),
     )
+
+
+def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:
+    """The plan of a seed in a campaign. It has damage of these `kinds`; if they are None, a share of all seeds has
+    damage of any kind."""
+    if kinds is None:
+        kinds = scripts.DEFAULT_KINDS if Random(f"{seed} is damaged").random() < DAMAGED else ()
+    return with_damage(draw(seed), kinds) if kinds else draw(seed)
+
+
+def with_damage(plan: Plan, kinds: tuple[str, ...]) -> Plan:
+    """Adds damage of some of these kinds. It takes the place of the later faults, so that the run costs no more."""
+    random = Random(f"{plan.seed} damage")
+    kept_ms = random.choice((0, 1_500, 3_000, 3_000))
+    faults = [fault for fault in plan.faults if fault.at_ms < kept_ms]
+    at_ms = 300
+    for _ in range(random.choice((1, 2, 2, 3))):
+        at_ms += random.choice(_PAUSES_MS)
+        for pause_ms, step, choice in scripts.draw_script(random, random.choice(kinds)):
+            at_ms += pause_ms
+            faults.append(Fault(at_ms, step, choice))
+    faults.sort(key=lambda fault: fault.at_ms)
+    settings = {**plan.broker_settings, **scripts.broker_settings(random, [fault.kind for fault in faults])}
+    return replace(plan, faults=tuple(faults), broker_settings=settings, has_damage=True)
 
 
 def _drawn(random: Random, settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:

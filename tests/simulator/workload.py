@@ -12,6 +12,7 @@ from typing import Any
 
 from klamm.client import AsyncConsumer, AsyncProducer, ConsumerRebalanceListener, TopicPartition
 from klamm.proto.errors import KafkaError
+from simulator.damage.churn import churn
 from simulator.kafka_clients import kafka_assigned_consumer, kafka_group_member, kafka_producer
 from simulator.ledger import Place, Send
 from simulator.machine.process import Process
@@ -37,6 +38,7 @@ class Workload:
         world.crash_client = self.crash
         world.add_client = self.add
         world.stream = lambda: self.run(f"stream-{next(self._values)}", self.pour)
+        world.churn = lambda: self.run(f"churn-{next(self._values)}", lambda name: churn(world, name))
         world.clients = lambda: [process for task, process in self.tasks.items() if not task.done()]
         self._work: dict[asyncio.Task[None], Callable[[str], Coroutine[Any, Any, None]]] = {}
         self._hosts = itertools.count(1)

@@ -38,24 +38,26 @@ class Endless(KeyboardInterrupt):
 def hunt(mutant: Mutant, seeds: range) -> Caught:
     """Runs seeds until one finds the mutant, or none is left."""
     began, bad_twins, seed, done = time.process_time(), 0, seeds.start, 0
+    profiles = (*mutant.prefer, *mutant.damage)
     for seed in seeds:
         done += 1
-        error = _failure(mutant, seed, mutant.prefer, mutant.world)
+        error = _failure(mutant, seed, is_planted=True)
         if error is None:
             continue
-        if _failure(None, seed, mutant.prefer, mutant.world) is not None:
+        if _failure(mutant, seed, is_planted=False) is not None:
             bad_twins += 1
             continue
         rule, text = error
-        return Caught(mutant.name, rule, text, seed, done, time.process_time() - began, bad_twins, mutant.prefer)
-    return Caught(mutant.name, "", "", seed, done, time.process_time() - began, bad_twins, mutant.prefer)
+        return Caught(mutant.name, rule, text, seed, done, time.process_time() - began, bad_twins, profiles)
+    return Caught(mutant.name, "", "", seed, done, time.process_time() - began, bad_twins, profiles)
 
 
-def _run(seed: int, prefer: tuple[str, ...]) -> BaseException | None:
+def _run(seed: int, mutant: Mutant) -> BaseException | None:
     from simulator.run import run_plan
-    from simulator.schedule import draw
+    from simulator.schedule import draw, with_damage
 
-    return run_plan(draw(seed, prefer)).error
+    plan = draw(seed, mutant.prefer)
+    return run_plan(with_damage(plan, mutant.damage) if mutant.damage else plan).error
 
 
 def _play(seed: int) -> BaseException | None:
@@ -83,14 +85,14 @@ def _change_quorum(seed: int) -> BaseException | None:
     return None
 
 
-def _failure(mutant: Mutant | None, seed: int, prefer: tuple[str, ...], world: str) -> tuple[str, str] | None:
+def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] | None:
     """The rule that a run broke, and the message; None if it broke none."""
     signal.signal(signal.SIGPROF, _give_up)
     signal.setitimer(signal.ITIMER_PROF, _CPU_S_MAX)
     try:
-        with nullcontext() if mutant is None else mutant.planted():
+        with mutant.planted() if is_planted else nullcontext():
             worlds = {"transactions": _play, "quorum": _change_quorum}
-            error = _run(seed, prefer) if world == "cluster" else worlds[world](seed)
+            error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:
         return "liveness", f"the run did not end within {_CPU_S_MAX} s of CPU"
     finally:

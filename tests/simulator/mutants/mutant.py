@@ -95,6 +95,7 @@ class Mutant:
     changes: tuple[Change, ...]
     prefer: tuple[str, ...] = ()  # fault profiles (`schedule.py`) that it needs to show up often; none: all
     world: str = "cluster"  # where it is hunted; or "transactions" or "quorum"
+    damage: tuple[str, ...] = ()  # the kinds of damage (`damage/scripts.py`) that it needs; every run then has some
 
     @contextmanager
     def planted(self) -> Iterator[None]:

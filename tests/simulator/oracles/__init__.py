@@ -28,6 +28,8 @@ from simulator.oracles.breach import Breach, Findings
 from simulator.oracles.commit_oracle import CommitOracle
 from simulator.oracles.compaction_oracle import CompactionOracle, Context
 from simulator.oracles.departure_oracle import DepartureOracle
+from simulator.oracles.durability import DurabilityOracle
+from simulator.oracles.durability.reports import ReportOracle
 from simulator.oracles.group_oracle import GroupOracle
 from simulator.oracles.listening import listen
 from simulator.oracles.liveness import what_is_missing
@@ -113,7 +115,9 @@ class Oracles:
         self.transactions: ClusterTransactions
         self._access: AccessOracle | None = None
         self._progress: ProgressOracle | None = None
+        self.durability: DurabilityOracle | None = None
         self._hooks = listen(self)
+        self.reports = ReportOracle(self, self._hooks)
         self._hooks.after(world_module, "_bury", lambda *_: self._hooks.close())
 
     @property
@@ -125,6 +129,10 @@ class Oracles:
     def watch_access(self) -> None:
         """Call this before the world starts if its brokers ask what each client may do."""
         self._access = AccessOracle(self, self._hooks)
+
+    def watch_damage(self) -> None:
+        """Call this before the world starts if files may be damaged."""
+        self.durability = DurabilityOracle(self, self._hooks)
 
     def watch_progress(self) -> None:
         """Call this once the world has its settings, and `check_progress` right after each fault."""
@@ -148,6 +156,8 @@ class Oracles:
             view = raft_view(controller) if _has_moved(controller) else None
             if view is not None:
                 self.raft.saw(view)
+        if self.durability is not None:
+            self.durability.step(is_thorough=self._steps % 20 == 0)
         if self._steps % 5 == 0:
             self._look_at_ledger()
         if self._steps % 10 == 0:
@@ -158,10 +168,16 @@ class Oracles:
 
     def healed(self) -> str | None:
         """The first thing that has not recovered, in one sentence; None if everything has."""
-        return what_is_missing(self.world, self._is_beyond_help) or self.transactions.what_is_missing()
+        return (
+            what_is_missing(self.world, self._is_beyond_help)
+            or self.transactions.what_is_missing()
+            or (None if self.durability is None else self.durability.what_is_missing())
+        )
 
     def _is_beyond_help(self, partition: PartitionImage) -> bool:
         """True if the last copy has decayed: nobody can read it, and no other replica may be elected."""
+        if self.durability is not None:
+            return self.durability.is_lost(partition)
         holders = {*partition.isr, *partition.eligible_leader_replicas}
         return len(holders) == 1 and (int(*holders), partition.topic_id_partition) in self.decay
 
@@ -248,6 +264,8 @@ class Oracles:
     def _was_provoked(self, where: str, error: BaseException) -> bool:
         if isinstance(error, KafkaTimeoutError):
             return True  # a broker gives up if it cannot register for a minute
+        if self.durability is not None and self.durability.has_provoked(where, error):
+            return True
         disks_errors = (OSError, KafkaStorageError, LogDirectoryError)
         is_disks = isinstance(error, disks_errors) or isinstance(error.__cause__, OSError)
         return is_disks and any(where.startswith(f"broker-{broker_id}") for broker_id in self.faulty_disks)
@@ -367,6 +385,9 @@ class Oracles:
     def starts(self, node: Node) -> None:
         """A process is about to start."""
         self._runs[node.name] = self._runs.get(node.name, 0) + 1
+        if self.world.damage.controller is node:
+            self.raft.forget(node.node_id)
+            self.quorum.forget(node.node_id)
         if isinstance(node, BrokerNode):
             self._was_clean[node.broker_id] = _CLEAN_MARKER in node.disk.files
 
@@ -490,12 +511,15 @@ class Oracles:
     def log_missing(self, node: BrokerNode, partition: TopicIdPartition, known: ReplicaLog) -> None:
         """A broker started without a log that it had before."""
         gone = partition.topic_id in self.metadata.removed or (node.broker_id, partition) in self.metadata.unassigned
-        if known.batches and not gone and node.broker_id not in self.power_cuts:
+        is_explained = node.broker_id in self.power_cuts or self.world.damage.has_hit(node, self.logs.name(partition))
+        if known.batches and not gone and not is_explained:
             self.findings.report(
                 24, f"broker {node.broker_id} started without the log of {self.logs.name(partition)} that it had"
             )
         self.logs.drop(node.broker_id, partition)
         self.compactions.forget(node.broker_id, partition)
+        if self.durability is not None and known.end_offset and not gone:
+            self.durability.shortened(node.broker_id, partition)
 
     def clocks_are_far_off(self) -> bool:
         """True if some node's wall clock was moved by more than a day."""
@@ -540,6 +564,8 @@ class Oracles:
     def _partition_changed(
         self, name: str, old: PartitionImage | None, new: PartitionImage, image: MetadataImage
     ) -> None:
+        if self.durability is not None:
+            self.durability.changed(name, old, new, image)
         self.commits.changed(name, old, new, image, self.now_s)
         self.log_oracle.first_epochs[new.topic_id_partition] = new.first_leader_epoch
         committed = self.commits.of(new.topic_id_partition)

@@ -99,9 +99,11 @@ class CompactionOracle:
         *rest: Any,
     ) -> CleanedBytes:
         context = self._context(cleaning._directory)
+        if context is None:
+            return clean(cleaning, sources, *rest)
         old = [batch for source in sources for batch in batches_of(self._read(source.path, source.size))]
         cleaned = clean(cleaning, sources, *rest)
-        if cleaned.segment is not None and context is not None:
+        if cleaned.segment is not None:
             new = batches_of(self._read(cleaned.segment.path, cleaned.segment.size))
             self.cleaned(context, old, new, now_ms=cleaning._now_ms, retention_ms=cleaning._config.delete_retention_ms)
         return cleaned

@@ -148,12 +148,14 @@ class _Logs:
             raise
         if not result.duplicate:
             data, segment = bytes(batch), log._segments.active
-            written = self._oracles.world.brokers[current_node_id()].disk.files[segment.path].data
+            disk = self._oracles.world.brokers[current_node_id()].disk
+            is_lost = segment.path not in disk.files and (current_node_id(), self._key(log)) in self._oracles.decay
+            self._oracles.world.damage.copies.appended(self._key(log), data)
             self._oracles.log_oracle.appended_as_leader(
                 current_node_id(),
                 self._key(log),
                 Batch.of(parse_header(data), data),
-                written=written[segment.size - len(data) : segment.size] == data,
+                written=is_lost or disk.files[segment.path].data[segment.size - len(data) : segment.size] == data,
                 numbered=not named.get("is_own_state"),
             )
         return result
@@ -208,6 +210,8 @@ class _Logs:
         oracles = self._oracles
         node = oracles.world.brokers[current_node_id()]
         for partition, log in manager.logs.items():
+            if oracles.durability is not None and oracles.durability.loaded(node, partition, log):
+                continue
             damaged = (node.broker_id, partition) in oracles.decay
             if damaged and log.is_cut:  # the bit may have flipped after the last start had checked the log
                 epoch = oracles.registered_epoch(node.broker_id)

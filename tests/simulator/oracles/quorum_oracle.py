@@ -57,6 +57,7 @@ class QuorumOracle:
         self._report = report
         self._voters = voters
         self._journals: dict[int, Terms] = {}  # of dead processes too: synced entries are on the disk
+        self._damaged: list[tuple[int, Terms]] = []
         self._applied: dict[int, int] = {}  # term by index, for all controllers together
         self._commands: dict[int, set[int]] = {}  # hashes of the commands that each controller has applied
         self._votes: dict[int, tuple[int, int | None]] = {}
@@ -78,9 +79,16 @@ class QuorumOracle:
         """A controller's process has opened this journal."""
         self._journals[node_id] = journal
 
+    def forget(self, node_id: int) -> None:
+        """A controller starts with a folder that was damaged. The others rightly count on what it had synced."""
+        self._votes.pop(node_id, None)
+        if node_id in self._journals:
+            self._damaged.append((node_id, self._journals.pop(node_id)))
+
     def applies(self, node_id: int, index: int, term: int) -> None:
         """A controller is about to apply an entry."""
-        holders = [other for other, journal in self._journals.items() if _holds(journal, index, term)]
+        journals = (*self._journals.items(), *self._damaged)
+        holders = sorted({other for other, journal in journals if _holds(journal, index, term)})
         if len(holders) * 2 <= self._voters:
             self._report(
                 25,

@@ -84,6 +84,10 @@ class RaftOracle:
         known.checked_to = view.commit_index
         self._last_committed = max(self._last_committed, view.commit_index)
 
+    def forget(self, node_id: int) -> None:
+        """A controller starts with a folder that was damaged: it may be an old copy, or empty."""
+        self._nodes.pop(node_id, None)
+
     def _came_back(self, view: RaftView, known: _Known) -> None:
         held = min(known.commit_index, known.synced_index)
         if view.last_index < held:

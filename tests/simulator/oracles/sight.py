@@ -12,6 +12,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.server import BrokerServer
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicIdPartition
+from klamm.proto.problems_pb2 import Problem
 from klamm.proto.records.batch import check_batch, parse_header
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
@@ -20,7 +21,7 @@ from simulator.oracles.promise_oracle import Record, WholeLog
 from simulator.oracles.raft_oracle import RaftView
 from simulator.oracles.replica_logs import Batch
 from simulator.oracles.transactions.log_view import Fate, FatedRecord, read_fates
-from simulator.worlds.cluster import BrokerNode, ControllerNode
+from simulator.worlds.cluster import BrokerNode, ControllerNode, Node
 
 LOG_DIR: Final = "/simulated/broker"
 
@@ -42,6 +43,14 @@ def replicas(node: BrokerNode) -> tuple[Partition, ...]:
     """The replicas on a running broker."""
     server = serving_server(node)
     return () if server is None else tuple(server._replica_manager.partitions.by_key.values())
+
+
+def problems_of(node: Node) -> list[Problem]:
+    """What a running broker or controller reports as wrong."""
+    if isinstance(node, ControllerNode):
+        return [] if node.server is None else node.server._problems.current()
+    server = serving_server(node) if isinstance(node, BrokerNode) else None
+    return [] if server is None else server._replica_manager.partitions.problems.current()
 
 
 def acts_on(node: BrokerNode) -> int:

@@ -35,6 +35,7 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.server import ControllerServer
+from simulator.damage.injector import Injector
 from simulator.ledger import Ledger
 from simulator.machine.grpc_channel import SimulatedChannel
 from simulator.machine.grpc_server import SimulatedServer
@@ -69,6 +70,7 @@ class Node:
         self.host = host
         self.process: Process | None = None
         self.exit_error: BaseException | None = None
+        self.wall_offset_ms = 0  # of the machine's clock, with which each of its processes starts
         self._stop: asyncio.Event | None = None
 
     @property
@@ -80,6 +82,7 @@ class Node:
         assert not self.running, self.name
         self.world.transcript.note(f"start {self.name}")
         process = self.process = Process(self.name, self.host)
+        process.wall_offset_ms, self.exit_error = self.wall_offset_ms, None
         process.run(lambda: self.world.loop.create_task(self._main(process), name=self.name))
 
     async def _main(self, process: Process) -> None:
@@ -241,6 +244,8 @@ class ClusterWorld:
         self.crash_client: Callable[[Random], None] = lambda _: None
         self.add_client: Callable[[Random], None] = lambda _: None
         self.stream: Callable[[], None] = lambda: None
+        self.churn: Callable[[], None] = lambda: None
+        self.damage = Injector(self)
         self.clients: Callable[[], list[Process]] = list
         self.tasks: list[asyncio.Task[Any]] = []
         self.broker_properties = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "1"}

@@ -9,13 +9,15 @@ from typing import Any
 
 import pytest
 from klamm.controller.decisions import brokers, state
+from simulator.damage.faults import DAMAGE_FAULTS
+from simulator.damage.scripts import KINDS
 from simulator.faults import FAULTS
 from simulator.mutants import MUTANTS, Mutant, table
 from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
 
-RULES = {*range(36), *(f"T{number}" for number in range(1, 36))}
+RULES = {*range(46), *(f"T{number}" for number in range(1, 36))}
 
 
 def _code_of(found: Any) -> Any:
@@ -37,6 +39,7 @@ def test_a_mutant_changes_the_running_code_while_it_is_planted_and_leaves_it_as_
     assert mutant.rules
     assert all(rule in RULES for rule in mutant.rules)
     assert set(mutant.prefer) <= set(PROFILES)
+    assert set(mutant.damage) <= set(KINDS)
     places = [(change.owner, change.name) for change in mutant.changes]
     assert len(set(places)) == len(places)
     before = [inspect.getattr_static(owner, name) for owner, name in places]
@@ -102,6 +105,7 @@ def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:
     assert steps <= set(FAULTS)
     assert set(SCRIPTS) <= kinds
     by_themselves = {"delete_records", "disks_full", "forbid", "permit", "throttle", "unthrottle", "hand_over"}
+    by_themselves |= {fault.__name__ for fault in DAMAGE_FAULTS}
     assert set(FAULTS) == kinds - set(SCRIPTS) | steps | by_themselves
 
 

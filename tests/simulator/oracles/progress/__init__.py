@@ -15,6 +15,7 @@ from simulator.oracles.progress.controllers import ControllerProgress
 from simulator.oracles.progress.coordinators import CoordinatorProgress
 from simulator.oracles.progress.health import Health
 from simulator.oracles.progress.partitions import PartitionProgress
+from simulator.oracles.progress.status import StatusProgress
 from simulator.oracles.progress.waits import Waits
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ class ProgressOracle:
         self._health = health = Health(world, hooks, oracles.decay)
         self._controllers = ControllerProgress(world, health, bounds, report)
         self._partitions = PartitionProgress(world, health, self._controllers, bounds)
+        self._status = StatusProgress(world, health, self._controllers, bounds)
         self._coordinators = CoordinatorProgress(world, hooks, health, self._partitions, oracles.transactions, bounds)
 
     def check(self) -> None:
@@ -41,4 +43,4 @@ class ProgressOracle:
         self._controllers.look()
         image = self._oracles.metadata.image
         waits = chain(self._controllers.waits(), self._partitions.waits(image), self._coordinators.waits(image))
-        self._waits.check(waits, self._oracles.now_s)
+        self._waits.check(chain(waits, self._status.waits()), self._oracles.now_s)

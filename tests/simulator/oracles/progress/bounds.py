@@ -78,6 +78,8 @@ class Bounds:
         self.shrink_s = broker.replica_lag_time_max_ms / 1000 + isr_change_s
         # The first proposal may be refused, if the leader's metadata were not the newest.
         self.expand_s = self.replication_s + leader._REFUSED_WAIT_MS / 1000 + isr_change_s
+        # A broker finds the active controller, registers again if it must, and sends a heartbeat.
+        self.status_s = self.recovery_s + self.unfence_s
 
         # --- coordinators ---
 

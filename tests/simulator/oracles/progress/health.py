@@ -36,7 +36,7 @@ class Health:
     """Call `look` after each fault, and before any question. Processes are named by their hosts."""
 
     def __init__(self, world: ClusterWorld, hooks: Hooks, damaged: Collection[tuple[int, object]]) -> None:
-        """`damaged` has the replicas with a flipped bit, each with its broker first; its owner keeps it current."""
+        """`damaged` has the replicas with damaged segments, each with its broker first; its owner keeps it current."""
         self._world = world
         self._damaged = damaged
         self._states: dict[str, _State] = {}
@@ -106,6 +106,8 @@ class Health:
 
     def _is_impaired(self, node: Node) -> bool:
         if node._stop is not None and node._stop.is_set():
+            return True
+        if self._world.damage.controller is node:
             return True
         if not isinstance(node, BrokerNode) or node.server is None:
             return False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from klamm.broker.coordination.keys import partition_of
@@ -12,12 +12,13 @@ from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import PartitionImage
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
+from klamm.proto.records.batch import RecordBatchHeader
 from simulator.ledger import Transaction
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.sight import current_node_id, records_on_disk, replicas, serving_server
 from simulator.oracles.transactions.decision_oracle import DecisionOracle, is_marked
 from simulator.oracles.transactions.listening import STATE_TOPIC, TransactionEars
-from simulator.oracles.transactions.log_oracle import TransactionLogOracle
+from simulator.oracles.transactions.log_oracle import TransactionLogOracle, batches_of
 from simulator.oracles.transactions.log_view import FatedRecord
 from simulator.oracles.transactions.offset_log import by_metadata, committed_offsets
 from simulator.oracles.transactions.outcome_oracle import Found, OutcomeOracle
@@ -35,7 +36,7 @@ class ClusterTransactions:
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles = oracles
         self._report = oracles.findings.report
-        self._logs = TransactionLogOracle(self._report)
+        self._logs = TransactionLogOracle(self._report, self._batches_of)
         self._outcomes = OutcomeOracle(self._report)
         decisions = DecisionOracle(self._report, self._is_marked)
         TransactionEars(
@@ -53,6 +54,11 @@ class ClusterTransactions:
         stable = log.last_stable_offset(high_watermark)
         where = f"{partition} on broker {broker_id}"
         self._logs.stable(where, log, leader.leader_epoch, high_watermark, stable)
+
+    def _batches_of(self, log: PartitionLog) -> Iterator[tuple[RecordBatchHeader, bytes]]:
+        """To read a damaged log would fail, and would show the damage to its broker."""
+        durability = self._oracles.durability
+        return batches_of(log) if durability is None else durability.batches_of(log)
 
     @property
     def _decay(self) -> set[tuple[int, TopicIdPartition]]:

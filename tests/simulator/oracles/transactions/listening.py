@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from klamm.broker.log.partition_log import PartitionLog
@@ -12,7 +12,7 @@ from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.transactions.decision_oracle import DecisionOracle
-from simulator.oracles.transactions.log_oracle import TransactionLogOracle, batches_of
+from simulator.oracles.transactions.log_oracle import TransactionLogOracle
 from simulator.oracles.transactions.state_record import PREPARED, State, StateRecord
 
 STATE_TOPIC: Final = "__transaction_state"
@@ -50,7 +50,7 @@ class TransactionEars:
         is_state = log.topic_partition.topic == STATE_TOPIC
         key = (log, log.truncations, named["leader_epoch"])
         if is_state and not self._decisions.knows(key):
-            self._decisions.found(key, _records(log))
+            self._decisions.found(key, _records(self._logs.read(log)))
         appended = append(log, batch, **named)
         if appended.duplicate:
             return appended
@@ -106,10 +106,10 @@ _NO_HEADER: Final = RecordBatchHeader(0, 0, 0, 2, 0, 0x30, 0, 0, 0, -1, -1, -1, 
 """Of a control batch with one record."""
 
 
-def _records(log: PartitionLog) -> list[tuple[bytes, bytes | None]]:
+def _records(batches: Iterable[tuple[RecordBatchHeader, bytes]]) -> list[tuple[bytes, bytes | None]]:
     return [
         (record.key or b"", record.value)
-        for header, data in batches_of(log)
+        for header, data in batches
         if header.record_count
         for record in read_batch(data)
     ]

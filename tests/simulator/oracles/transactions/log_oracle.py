@@ -10,7 +10,7 @@ T20  a producer with an open transaction is never forgotten
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from klamm.broker.log.partition_log import PartitionLog
@@ -33,14 +33,17 @@ def batches_of(log: PartitionLog) -> Iterator[tuple[RecordBatchHeader, bytes]]:
             offset = header.next_offset
 
 
+ReadBatches = Callable[[PartitionLog], Iterator[tuple[RecordBatchHeader, bytes]]]
+
+
 class _Known:
     """A log's view, and what makes it outdated."""
 
-    def __init__(self, log: PartitionLog) -> None:
+    def __init__(self, log: PartitionLog, read: ReadBatches) -> None:
         self.view = LogView()
         self.truncations = log.truncations
         self.is_whole = log.log_start_offset == 0  # otherwise a transaction may have begun in what was deleted
-        for header, data in batches_of(log):
+        for header, data in read(log):
             self.view.take(header, read_marker(data, header))
         self.view.end_offset = int(log.log_end_offset)
 
@@ -51,7 +54,8 @@ class _Known:
 class TransactionLogOracle:
     """Ask it for a log's `view` before each append of a leader, and tell it of the batch once that is there."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Report, read: ReadBatches = batches_of) -> None:
+        self.read = read
         self._report = report
         self._known: dict[PartitionLog, _Known] = {}
         self._stable: dict[tuple[PartitionLog, int], int] = {}
@@ -62,7 +66,7 @@ class TransactionLogOracle:
         if known is None and not needed:
             return None
         if known is None or not known.fits(log):
-            known = self._known[log] = _Known(log)
+            known = self._known[log] = _Known(log, self.read)
         return known.view
 
     def appended(self, where: str, view: LogView, header: RecordBatchHeader) -> None:

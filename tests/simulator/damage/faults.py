@@ -1,0 +1,246 @@
+"""The faults of runs with damage. Files are chosen by listing the folders, so that new kinds of files are hit too."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from random import Random
+from typing import Any, Final
+
+from klamm.proto.errors import KafkaError
+from klamm.proto.records.batch import batches
+from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
+from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
+
+_TRIES: Final = 5
+"""A fault tries this many places to find one where the premise allows damage."""
+_DAY_MS: Final = 86_400_000
+
+
+# --- stopping and starting -----------------------------------------------------------------------------------
+
+
+def _halt(nodes: Iterable[Node], random: Random) -> None:
+    """All are killed, all are stopped, or some of each."""
+    share_killed = random.choice((0.0, 0.5, 1.0))
+    for node in nodes:
+        if random.random() < share_killed or isinstance(node, ControllerNode):
+            node.kill()
+        elif node.running:
+            node.request_stop()
+
+
+def halt_broker(world: ClusterWorld, random: Random) -> None:
+    _halt([random.choice(list(world.brokers.values()))], random)
+
+
+def halt_controller(world: ClusterWorld, random: Random) -> None:
+    _halt([world.damage.controller or random.choice(list(world.controllers.values()))], random)
+
+
+def halt_brokers(world: ClusterWorld, random: Random) -> None:
+    _halt(world.brokers.values(), random)
+
+
+def halt_all(world: ClusterWorld, random: Random) -> None:
+    """Brokers that stop in good order need the controllers for a moment."""
+    halt_brokers(world, random)
+    world.loop.call_later(0.1 * any(node.running for node in world.brokers.values()), _kill_controllers, world)
+
+
+def _kill_controllers(world: ClusterWorld) -> None:
+    for node in world.controllers.values():
+        node.kill()
+
+
+def start_one(world: ClusterWorld, random: Random) -> None:
+    if down := [node for node in world.nodes if not node.running]:
+        random.choice(down).start()
+
+
+def start_all(world: ClusterWorld, random: Random) -> None:
+    for node in random.sample(world.nodes, len(world.nodes)):
+        if not node.running:
+            node.start()
+
+
+# --- files ---------------------------------------------------------------------------------------------------
+
+
+def _victim(nodes: Iterable[Any], random: Random) -> Any:
+    """Mostly one that is down, if there is any."""
+    found = list(nodes)
+    down = [node for node in found if not node.running]
+    return random.choice(down if down and random.random() < 0.85 else found)
+
+
+def _kind_of(path: str) -> str:
+    return re.sub(r"\d+", "", path.rpartition("/")[2])
+
+
+def _any_kind(paths: Sequence[str], random: Random) -> str:
+    """Each kind of file has the same chance, however many of it there are."""
+    kind = random.choice(sorted({_kind_of(path) for path in paths}))
+    return random.choice([path for path in paths if _kind_of(path) == kind])
+
+
+def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, random: Random) -> bool:
+    damage, content = world.damage, node.disk.contents()[path]
+    way = random.choice(("flip", "flip", "flip", "shorten", "shorten", "sector", "lose")) if content else "lose"
+    if way == "lose":
+        return damage.lose(node, path)
+    position = random.randrange(len(content))
+    if is_segment(path) and random.random() < 0.4:
+        # No CRC covers the first bytes of a batch, and nothing shows a cut between two batches.
+        position = random.choice(_batch_positions(content)) + (random.randrange(17) if way == "flip" else 0)
+    if way == "flip":
+        return damage.flip_bit(node, path, min(position, len(content) - 1) * 8 + random.randrange(8))
+    if way == "shorten":
+        return damage.shorten(node, path, position if random.random() < 0.8 else 0)
+    size = random.choice((64, 512))
+    return damage.fail_sector(node, path, position - position % size, size)
+
+
+def _batch_positions(content: bytes) -> list[int]:
+    try:
+        return [position for position, _ in batches(content)] or [0]
+    except KafkaError:
+        return [0]
+
+
+def _on_a_broker(
+    world: ClusterWorld, random: Random, wanted: Callable[[BrokerNode, str], bool], strike: Callable[..., bool]
+) -> None:
+    for _ in range(_TRIES):
+        node = _victim(world.brokers.values(), random)
+        paths = [path for path in world.damage.files(node) if wanted(node, path)]
+        if paths and strike(node, _any_kind(paths, random)):
+            return
+
+
+def damage_segment(world: ClusterWorld, random: Random) -> None:
+    """Several of these often hit the replicas of one partition."""
+    favorite = Random(world.seed).choice(("t-0", "t-0", "compacted-0")) if random.random() < 0.6 else None
+
+    def is_wanted(node: BrokerNode, path: str) -> bool:
+        return is_segment(path) and bool(node.disk.files[path].data) and favorite in (None, partition_named_by(path))
+
+    _on_a_broker(world, random, is_wanted, lambda node, path: _damage(world, node, path, random))
+
+
+def damage_file(world: ClusterWorld, random: Random) -> None:
+    """Damages a file of a broker that is no segment."""
+    _on_a_broker(
+        world, random, lambda _, path: not is_segment(path), lambda node, path: _damage(world, node, path, random)
+    )
+
+
+def lose_files(world: ClusterWorld, random: Random) -> None:
+    """Removes all files of some kind, as `rm */*index` does."""
+    node = _victim(world.brokers.values(), random)
+    for path in world.damage.files(node, random.choice(("*index", "*index", "*.snapshot", "*checkpoint"))):
+        world.damage.lose(node, path)
+
+
+def take_copies(world: ClusterWorld, _: Random) -> None:
+    for node in (*world.controllers.values(), *world.brokers.values()):
+        world.damage.take_copy(node)
+
+
+def restore_file(world: ClusterWorld, random: Random) -> None:
+    def has_changed(node: BrokerNode, path: str) -> bool:
+        return world.damage.old_copies.get(node.name, {}).get(path) not in (None, node.disk.files[path].data)
+
+    _on_a_broker(world, random, has_changed, world.damage.restore)
+
+
+def _on_a_folder(world: ClusterWorld, random: Random, strike: Callable[[BrokerNode, str], bool]) -> None:
+    """Folders are only exchanged while their broker is down."""
+
+    def is_wanted(node: BrokerNode, path: str) -> bool:
+        return is_segment(path) and not node.running and node.name in world.damage.old_copies
+
+    _on_a_broker(world, random, is_wanted, lambda node, path: strike(node, path.rpartition("/")[0]))
+
+
+def restore_partition(world: ClusterWorld, random: Random) -> None:
+    _on_a_folder(world, random, world.damage.restore)
+
+
+def lose_partition(world: ClusterWorld, random: Random) -> None:
+    _on_a_folder(world, random, world.damage.lose)
+
+
+def restore_broker(world: ClusterWorld, random: Random) -> None:
+    _on_a_folder(world, random, lambda node, _: world.damage.restore(node, BROKER_FOLDER))
+
+
+def damage_controller(world: ClusterWorld, random: Random) -> None:
+    node = world.damage.controller or _victim(world.controllers.values(), random)
+    paths = world.damage.files(node)
+    if not node.running and random.random() < 0.1:
+        world.damage.lose(node, CONTROLLER_FOLDER)
+    elif paths:
+        _damage(world, node, _any_kind(paths, random), random)
+
+
+def restore_controller(world: ClusterWorld, random: Random) -> None:
+    node = world.damage.controller or _victim(world.controllers.values(), random)
+    old = world.damage.old_copies.get(node.name)
+    if old:
+        is_whole = not node.running and random.random() < 0.5
+        world.damage.restore(node, CONTROLLER_FOLDER if is_whole else _any_kind(sorted(old), random))
+
+
+# --- clocks, absences and the network ------------------------------------------------------------------------
+
+
+def _set_clock(world: ClusterWorld, node: Node, offset_ms: int) -> None:
+    world.transcript.note(f"set_clock {node.name} days={offset_ms / _DAY_MS:g}")
+    world.damage.has_moved_clocks = True
+    node.wall_offset_ms = offset_ms
+    if node.process is not None:
+        node.process.wall_offset_ms = offset_ms
+
+
+def shift_clock(world: ClusterWorld, random: Random) -> None:
+    """Moves the clock of one machine by days. It stays wrong when the node restarts."""
+    node = random.choice([*world.nodes, *world.brokers.values()])
+    _set_clock(world, node, random.choice((-30, -2, 2, 8, 8, 400)) * _DAY_MS)
+
+
+def reset_clocks(world: ClusterWorld, _: Random) -> None:
+    for node in world.nodes:
+        if node.wall_offset_ms:
+            _set_clock(world, node, 0)
+
+
+def churn(world: ClusterWorld, _: Random) -> None:
+    world.churn()
+
+
+def _cut_off(world: ClusterWorld, victim: Node, others: Iterable[Node]) -> None:
+    for other in others:
+        if other is not victim:
+            world.transcript.note(f"cut {victim.name} {other.name}")
+            world.network.cut(victim.host, other.host)
+            world.network.cut(other.host, victim.host)
+
+
+def isolate_broker(world: ClusterWorld, random: Random) -> None:
+    _cut_off(world, random.choice(list(world.brokers.values())), world.nodes)
+
+
+def cut_followers_off(world: ClusterWorld, random: Random) -> None:
+    """A leader reaches the controllers and the clients, and no other broker."""
+    if leaders := [state.leader for _, state in world.damage.image.partitions() if state.leader is not None]:
+        _cut_off(world, world.brokers[random.choice(leaders)], world.brokers.values())
+
+
+DAMAGE_FAULTS: Final = (
+    *(halt_broker, halt_controller, halt_brokers, halt_all, start_one, start_all),
+    *(damage_segment, damage_file, lose_files, take_copies, restore_file),
+    *(restore_partition, lose_partition, restore_broker, damage_controller, restore_controller),
+    *(shift_clock, reset_clocks, churn, isolate_broker, cut_followers_off),
+)

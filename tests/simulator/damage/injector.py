@@ -1,0 +1,181 @@
+"""Damages the files of brokers and controllers, and keeps the premise of the promise (rule 45) while it does.
+
+The premise: another replica has a whole copy of each record that is destroyed, and only one controller has a damaged
+folder at a time. Each method returns False, and does nothing, if the premise would no longer hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from fnmatch import fnmatch
+from typing import TYPE_CHECKING, Any, Final
+
+from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.controller.raft.journal import Journal
+from simulator.damage.copies import BROKER_FOLDER, Copies, Record, is_segment, partition_named_by, segments_of
+from simulator.machine.process import Process
+
+if TYPE_CHECKING:
+    from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode
+
+    DiskNode = BrokerNode | ControllerNode
+
+CONTROLLER_FOLDER: Final = "/simulated/controller"
+_UNREADABLE: Final = b"\xee"
+
+Files = Mapping[str, bytes]
+Changes = Mapping[str, bytes | None]
+"""New contents by path; None: the file is lost."""
+
+
+class Injector:
+    """One per world: `world.damage`."""
+
+    def __init__(self, world: ClusterWorld) -> None:
+        self._world = world
+        self.copies: Final = Copies()
+        self.image = MetadataImage.empty()  # the oracles keep it current
+        self.controller: ControllerNode | None = None
+        """The controller with a damaged folder, until the operator has seen it whole again."""
+        self.controller_process: Process | None = None  # the last one before the damage: it has not read it
+        self.old_copies: dict[str, Files] = {}  # by the name of the node
+        self.journals: dict[int, Journal] = {}  # the last one that each controller has opened
+        self.has_moved_clocks = False
+        self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
+        """Called with the partition whose segments were damaged or exchanged; None stands for all."""
+        self.waits_rightly: Callable[[PartitionImage], bool] = lambda _: False
+        self._hits: set[tuple[str, str | None]] = set()
+
+    @property
+    def is_expected(self) -> bool:
+        """True in runs with damage."""
+        return self.copies.is_kept
+
+    def has_hit(self, node: Any, partition: str | None = None) -> bool:
+        """True if a file was damaged on which this partition depends, or without one, any file of this node."""
+        return any(name == node.name and (partition is None or hit in (None, partition)) for name, hit in self._hits)
+
+    def files(self, node: DiskNode, pattern: str = "*") -> list[str]:
+        """The paths in a node's folder that match a pattern such as "t-0/*.log", in order."""
+        return sorted(path for path in node.disk.contents() if fnmatch(path, f"{folder_of(node)}/{pattern}"))
+
+    # --- kinds of damage -------------------------------------------------------------------------------------
+
+    def flip_bit(self, node: DiskNode, path: str, bit: int) -> bool:
+        content = bytearray(node.disk.contents()[path])
+        content[bit // 8] ^= 1 << bit % 8
+        return self._change(node, path, {path: bytes(content)}, f"flip_bit {bit // 8}.{bit % 8} of {len(content)}")
+
+    def shorten(self, node: DiskNode, path: str, size: int) -> bool:
+        content = node.disk.contents()[path]
+        return self._change(node, path, {path: content[:size]}, f"shorten to {size} of {len(content)}")
+
+    def lose(self, node: DiskNode, path: str) -> bool:
+        """Removes a file, or a folder with all that is in it."""
+        return self._replace(node, path, {}, "lose")
+
+    def fail_sector(self, node: DiskNode, path: str, begin: int, size: int = 512) -> bool:
+        """Reading these bytes gives EIO until they are written again."""
+        content = node.disk.contents()[path]
+        end = min(begin + size, len(content))
+        garbled = content[:begin] + _UNREADABLE * (end - begin) + content[end:]
+        if not self._change(node, path, {path: garbled}, f"fail_sector {begin} to {end} of {len(content)}"):
+            return False
+        node.disk.fail_sector(path, begin, end)
+        return True
+
+    def take_copy(self, node: DiskNode) -> None:
+        """Keeps a copy of the node's folder as it is now, for `restore`."""
+        self._world.transcript.note(f"take_copy {node.name}")
+        self.old_copies[node.name] = node.disk.contents()
+
+    def restore(self, node: DiskNode, path: str) -> bool:
+        """Puts the old copy of a file or a folder in its place."""
+        old = {each: content for each, content in self.old_copies[node.name].items() if _is_in(each, path)}
+        return self._replace(node, path, old, "old_copy")
+
+    def _replace(self, node: DiskNode, path: str, new: Files, what: str) -> bool:
+        present = node.disk.contents()
+        changes: dict[str, bytes | None] = {each: None for each in present if _is_in(each, path)}
+        if not self._change(node, path, changes | dict(new), what):
+            return False
+        if path not in present and not new:
+            node.disk.lose_folder(path)
+        return True
+
+    def _change(self, node: Any, path: str, changes: Changes, what: str) -> bool:
+        is_broker = folder_of(node) == BROKER_FOLDER
+        if not (self._spares_last_copies(node, changes) if is_broker else self._spares_majority(node)):
+            self._world.transcript.note(f"spared {node.name} {path}")
+            return False
+        self._world.transcript.note(f"damage {node.name} {path} {what}")
+        is_file = path in changes
+        for each, content in changes.items():
+            node.disk.overwrite(each, content)
+        partition = partition_named_by(path)
+        self._hits.add((node.name, partition))
+        if not is_broker:
+            self.controller, self.controller_process = node, node.process
+        elif not is_file or is_segment(path):
+            self.on_damage(node, partition)
+        return True
+
+    # --- the premise -----------------------------------------------------------------------------------------
+
+    def has_last_copies(self, node: BrokerNode) -> bool:
+        """True if committed records would be lost with this broker's disk, because the others are damaged."""
+        if not self._hits:
+            return False
+        for topic, state in self.image.partitions():
+            name, known = f"{topic.name}-{state.partition}", self.copies.of(state.topic_id_partition)
+            alone = self.held(node, name, state) - self._elsewhere(node, name, state)
+            if any(record in known.committed and known.is_needed(record) for record in alone):
+                return True
+        return False
+
+    def held(self, node: BrokerNode, name: str, state: PartitionImage) -> set[Record]:
+        """The records of which a broker has whole copies in its log."""
+        files = node.disk.files
+        contents = (bytes(files[path].data) for path in segments_of(files, name))
+        return self.copies.in_files(state.topic_id_partition, contents)
+
+    def _elsewhere(self, node: BrokerNode, name: str, state: PartitionImage) -> set[Record]:
+        others = [each for each in state.replicas if each != node.broker_id and each not in state.removing_replicas]
+        return set().union(*(self.held(self._world.brokers[each], name, state) for each in others))
+
+    def _spares_last_copies(self, node: BrokerNode, changes: Changes) -> bool:
+        """Records that are not committed count too: a leader may know of this copy, and commit them in a moment."""
+        after = {path: content for path, content in (node.disk.contents() | dict(changes)).items() if content}
+        names = {partition_named_by(path) for path in changes if is_segment(path)}
+        for topic, state in self.image.partitions():
+            name, key = f"{topic.name}-{state.partition}", state.topic_id_partition
+            if name not in names:
+                continue
+            left = self.copies.in_files(key, (after[path] for path in segments_of(after, name)))
+            left |= self._elsewhere(node, name, state)
+            if any(self.copies.of(key).is_needed(record, left) for record in self.held(node, name, state) - left):
+                return False
+        return True
+
+    def _spares_majority(self, node: ControllerNode) -> bool:
+        """The others must have all that this one has promised to keep: Raft does not survive more."""
+        if self.controller not in (None, node):
+            return False
+        journals = self.journals
+        own = journals.get(node.node_id)
+        return own is not None and all(
+            other.synced_index >= own.last_index
+            and other.getCurrentTerm() >= own.getCurrentTerm()
+            and other.term_at(own.last_index) in (None, own.term_at(own.last_index))
+            for node_id, other in journals.items()
+            if node_id != node.node_id
+        )
+
+
+def folder_of(node: Any) -> str:
+    """The data folder of a broker or a controller."""
+    return BROKER_FOLDER if node.name.startswith("broker") else CONTROLLER_FOLDER
+
+
+def _is_in(path: str, folder: str) -> bool:
+    return path == folder or path.startswith(f"{folder}/")

@@ -1,0 +1,96 @@
+"""The kinds of damage, each as sequences of faults (`faults.py` beside this file) that a seed chooses from."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from random import Random
+from typing import Final
+
+KINDS: Final = ("segments", "files", "copies", "controllers", "clocks", "absence", "followers")
+DEFAULT_KINDS: Final[tuple[str, ...]] = ()
+"""Those of a campaign that names none."""
+SCRUB_SETTINGS: Final[Mapping[str, str]] = {}
+"""With these, the scrub finds all damage within the seconds of a run."""
+
+Step = tuple[int, str]
+"""The pause in ms after the step before, and a fault."""
+_SHORT_MS: Final = (0, 10, 100, 400)
+
+
+def draw_script(random: Random, kind: str) -> Iterator[tuple[int, str, int]]:
+    """The steps of one script, each with the seed of its choices."""
+    for pause_ms, fault in _SCRIPTS[kind](random):
+        yield pause_ms, fault, random.getrandbits(32)
+
+
+def broker_settings(random: Random, faults: Collection[str]) -> dict[str, str]:
+    """What must run often for these faults to matter."""
+    settings = dict(SCRUB_SETTINGS)
+    if "churn" in faults or random.random() < 0.5:
+        settings["log.cleaner.backoff.ms"] = "200"
+    if "shift_clock" in faults:
+        settings["log.retention.check.interval.ms"] = "300"
+    if "cut_followers_off" in faults:
+        settings["replica.lag.time.max.ms"] = "500"
+    return settings
+
+
+def _strikes(random: Random, faults: tuple[str, ...], one: str = "halt_broker", *, running: bool = True) -> list[Step]:
+    """Some damage: to running nodes, to one that is down, or while all are down, which then start in any order."""
+    strikes = [(random.choice((0, 0, 50)), random.choice(faults)) for _ in range(random.choice((1, 1, 2, 3, 5)))]
+    way = random.choice(("running", "running and halted", "one", "all", "all")[0 if running else 2 :])
+    if way == "running":
+        return strikes
+    if way == "running and halted":
+        return [*strikes, (random.choice(_SHORT_MS), one), (300, "start_all")]
+    if way == "one":
+        return [(0, one), (random.choice((50, 300)), strikes[0][1]), *strikes[1:], (10, "start_all")]
+    halt = random.choice(("halt_brokers", "halt_brokers", "halt_all"))
+    starts = [(random.choice((0, 0, 100, 400, 1_000)), "start_one") for _ in range(3)]
+    return [(0, halt), (300, strikes[0][1]), *strikes[1:], *starts, (random.choice(_SHORT_MS), "start_all")]
+
+
+def _segments(random: Random) -> list[Step]:
+    return _strikes(random, ("damage_segment",))
+
+
+def _files(random: Random) -> list[Step]:
+    return _strikes(random, ("damage_file", "damage_file", "damage_file", "lose_files"))
+
+
+def _copy_taken(random: Random, halt: str) -> list[Step]:
+    taken = [(0, "take_copies")] if random.random() < 0.6 else [(0, halt), (300, "take_copies"), (0, "start_all")]
+    return [*taken, (random.choice((200, 700, 1_500)), "calm")]
+
+
+def _copies(random: Random) -> list[Step]:
+    if random.random() < 0.4:
+        return [*_copy_taken(random, "halt_broker"), *_strikes(random, ("restore_file",))]
+    faults = ("restore_partition", "restore_broker", "restore_broker", "lose_partition")
+    return [*_copy_taken(random, "halt_broker"), *_strikes(random, faults, running=False)]
+
+
+def _controllers(random: Random) -> list[Step]:
+    if random.random() < 0.6:
+        return _strikes(random, ("damage_controller",), "halt_controller")
+    return [*_copy_taken(random, "halt_controller"), *_strikes(random, ("restore_controller",), "halt_controller")]
+
+
+def _clocks(random: Random) -> list[Step]:
+    restart = [(200, "halt_broker"), (200, "start_all")] if random.random() < 0.5 else []
+    return [(0, "shift_clock"), *restart, (random.choice((500, 1_500)), "reset_clocks")]
+
+
+def _absence(random: Random) -> list[Step]:
+    """A replica is away while tombstones and markers are written, and for longer than delete.retention.ms after."""
+    leave, back = random.choice((("halt_broker", "start_all"), ("isolate_broker", "mend")))
+    return [(0, "churn"), (random.choice((350, 500)), leave), (3_700, back), (random.choice((300, 700)), "preferred")]
+
+
+def _followers(random: Random) -> list[Step]:
+    return [(0, "cut_followers_off"), (random.choice((800, 2_000, 3_500)), "mend")]
+
+
+_SCRIPTS: Final = dict(
+    zip(KINDS, (_segments, _files, _copies, _controllers, _clocks, _absence, _followers), strict=True)
+)

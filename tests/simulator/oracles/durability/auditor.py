@@ -1,0 +1,38 @@
+"""Reads old records from all replicas, as consumers do. The other clients only read at the ends of the logs, so most
+damage would meet no reader. The oracles see the responses."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+from typing import Final
+
+from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.partition_request import Fetch, FetchOutcome, PartitionFetch
+from klamm.proto.identifiers import Offset
+from simulator.oracles.sight import replicas
+from simulator.worlds.cluster import BrokerNode, ClusterWorld
+
+_ALL_BYTES: Final = 1 << 20
+
+
+def read(node: BrokerNode, replica: Partition, offset: int, max_bytes: int = _ALL_BYTES) -> FetchOutcome:
+    """One fetch under read_committed, in the broker's process and without the network."""
+    assert node.server is not None and node.process is not None
+    request = PartitionFetch(replica.topic, None, replica.topic_id_partition.partition, None, Offset(offset), max_bytes)
+    fetch = Fetch([request], 0, 0, max_bytes, read_committed=True, from_any_replica=True)
+    outcome: FetchOutcome = node.process.run(node.server._replica_manager.reader.read, fetch)[0]
+    return outcome
+
+
+async def keep_reading(world: ClusterWorld) -> None:
+    """Reads at random places until it is cancelled. In some runs it is so slow that the scrub finds damage first."""
+    random = Random(f"{world.seed} auditor")
+    pause_s = random.choice((0.02, 0.1, 2.0))
+    while True:
+        await asyncio.sleep(pause_s)
+        node = random.choice(list(world.brokers.values()))
+        if node.serving and node.process is not None and not node.process.paused and (found := replicas(node)):
+            replica = random.choice(found)
+            offset = random.choice((0, random.randint(0, replica.high_watermark)))
+            read(node, replica, offset, random.choice((100, 2_000)))

@@ -1,0 +1,69 @@
+"""Runs with damaged files and wrong clocks. `run_script` shows how to write one for a certain situation."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+
+import pytest
+from klamm.proto.problems_pb2 import ProblemKind
+from simulator.damage.faults import DAMAGE_FAULTS
+from simulator.damage.scripts import KINDS, draw_script
+from simulator.oracles.sight import replicas
+from simulator.run import run_script
+from simulator.schedule import draw, draw_mixed
+from simulator.worlds.cluster import ClusterWorld
+
+
+async def first_segment(world: ClusterWorld) -> str:
+    """Waits until all replicas of t-0 have a second segment, and returns the path of the first."""
+    await world.until(
+        lambda: all(len(world.damage.files(node, "t-0/*.log")) > 1 for node in world.brokers.values()), "segments roll"
+    )
+    return world.damage.files(world.brokers[1], "t-0/*.log")[0]
+
+
+def test_the_injector_spares_the_last_copy_and_the_oracle_sees_who_does_not() -> None:
+    async def script(world: ClusterWorld) -> None:
+        path = await first_segment(world)
+        for node in world.nodes:
+            node.pause()
+        assert [world.damage.lose(node, path) for node in world.brokers.values()] == [True, True, False]
+        last = world.brokers[3]
+        assert last.process is not None
+        last.process.run(last.disk.remove, path)
+
+    with pytest.raises(AssertionError, match=r"rule 45: broker 3 has called remove .* the last whole copy"):
+        run_script(script)
+
+
+def test_rule_44_an_alarm_without_damage_is_noticed() -> None:
+    async def script(world: ClusterWorld) -> None:
+        node = world.brokers[1]
+        assert node.process is not None
+        node.process.run(replicas(node)[0].host.problems.report, "t", 0, ProblemKind.DAMAGED, "It is damaged.")
+
+    with pytest.raises(AssertionError, match="rule 44: broker-1 reports DAMAGED of t-0 without a cause"):
+        run_script(script, has_damage=False)
+
+
+def test_rule_25_a_controller_with_a_damaged_journal_is_readmitted() -> None:
+    async def script(world: ClusterWorld) -> None:
+        one, other = world.controllers[1], world.controllers[2]
+        one.kill()
+        await asyncio.sleep(0.1)
+        (path,) = world.damage.files(one, "*journal*")
+        assert world.damage.flip_bit(one, path, 8 * 200)
+        assert not world.damage.flip_bit(other, path, 8 * 200), "a majority stays whole"
+
+    assert "readmit controller-1" in run_script(script).transcript
+
+
+def test_damage_changes_no_run_without_it() -> None:
+    plans = {seed: draw_mixed(seed) for seed in range(100)}
+    assert all(plan.has_damage or plan == draw(seed) for seed, plan in plans.items())
+
+
+def test_the_scripts_use_every_fault_of_damage() -> None:
+    used = {step for kind in KINDS for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
+    assert used - {"calm", "mend", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}
