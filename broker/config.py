@@ -51,6 +51,7 @@ from .listeners import (
     read_listeners,
 )
 from .log.compaction.cleaner_config import LogCleanerConfig
+from .log.folder.config import SET_ASIDE_BYTES_MAX
 from .transactions.config import TransactionConfig
 from .workers.settings import NUM_WORKERS, check_ports, check_workers, moved, moved_listeners, worker_folder
 
@@ -163,6 +164,14 @@ class BrokerConfig:
         parse_int(minimum=0),
         "Clients can no longer write when the disk of `log.dirs` has less free space than this. The rest is reserved "
         "for metadata, committed offsets, compaction and retention. Default: a twentieth of the disk, at most 1 GiB.",
+    )
+    set_aside_bytes_max: int = setting(
+        "log.set.aside.bytes",
+        SET_ASIDE_BYTES_MAX,
+        parse_int(minimum=0),
+        "How much a broker or worker keeps of [records that its replicas had to give up](durability.md#records-that-"
+        "were-set-aside). At the limit, copies that were only a precaution give way; if there are none, the replica "
+        "waits.",
     )
     auto_create_topics: bool = setting(
         "auto.create.topics.enable", True, parse_bool, "Whether a missing topic is created when a client first uses it."

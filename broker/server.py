@@ -299,6 +299,7 @@ class BrokerServer:
                     retention_check_interval_ms=config.retention_check_interval_ms,
                     cleaner=config.log_cleaner,
                     reserved_bytes=config.reserved_bytes,
+                    set_aside_bytes_max=config.set_aside_bytes_max,
                 ),
                 file_system=self._file_system,
                 on_progress=self._on_progress,

@@ -251,6 +251,21 @@ class LogDirInfo(NamedTuple):
     log_sizes: dict[TopicPartition, int]
 
 
+class SetAsideInfo(NamedTuple):
+    """Records that a broker has kept instead of deleting them. `end_offset` follows the last one; None if unknown."""
+
+    id: str
+    broker_id: int
+    topic: str
+    partition: int
+    first_offset: int
+    end_offset: int | None
+    size_bytes: int
+    time_ms: int
+    reason: str  # "unclean election", "precaution", "conflict" or "stray"
+    path: str  # of the folder with the segment files, on the broker's machine
+
+
 DISK_STATES: Final = {1: "ok", 2: "nearly full", 3: "full"}
 """The values of `BrokerInfo.disk_state`, by their numbers in controller.proto."""
 

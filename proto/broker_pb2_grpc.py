@@ -150,6 +150,21 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.FromString,
                 )
+        self.ListSetAside = channel.unary_unary(
+                '/klamm.v1.Broker/ListSetAside',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.ListSetAsideRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.ListSetAsideResponse.FromString,
+                )
+        self.ReadSetAside = channel.unary_unary(
+                '/klamm.v1.Broker/ReadSetAside',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.ReadSetAsideRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.ReadSetAsideResponse.FromString,
+                )
+        self.DropSetAside = channel.unary_unary(
+                '/klamm.v1.Broker/DropSetAside',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.FromString,
+                )
         self.AddController = channel.unary_unary(
                 '/klamm.v1.Broker/AddController',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.AddControllerRequest.SerializeToString,
@@ -446,6 +461,25 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListSetAside(self, request, context):
+        """Records that this broker has kept instead of deleting them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadSetAside(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DropSetAside(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AddController(self, request, context):
         """Gives a controller a vote, or takes it away (KIP-853).
         """
@@ -727,6 +761,21 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.DescribeLogDirs,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.SerializeToString,
+            ),
+            'ListSetAside': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListSetAside,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.ListSetAsideRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.ListSetAsideResponse.SerializeToString,
+            ),
+            'ReadSetAside': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadSetAside,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.ReadSetAsideRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.ReadSetAsideResponse.SerializeToString,
+            ),
+            'DropSetAside': grpc.unary_unary_rpc_method_handler(
+                    servicer.DropSetAside,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.SerializeToString,
             ),
             'AddController': grpc.unary_unary_rpc_method_handler(
                     servicer.AddController,
@@ -1309,6 +1358,57 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DescribeLogDirs',
             klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ListSetAside(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ListSetAside',
+            klamm_dot_proto_dot_broker__pb2.ListSetAsideRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.ListSetAsideResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReadSetAside(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ReadSetAside',
+            klamm_dot_proto_dot_broker__pb2.ReadSetAsideRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.ReadSetAsideResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def DropSetAside(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DropSetAside',
+            klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

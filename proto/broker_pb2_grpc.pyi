@@ -81,6 +81,10 @@ class BrokerStub:
     """Raises metadata.version after an upgrade of all nodes. There is no way back."""
     DescribeLogDirs: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]
     """The broker asked tells of its own logs only."""
+    ListSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]
+    """Records that this broker has kept instead of deleting them."""
+    ReadSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]
+    DropSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DropSetAsideRequest, _broker_pb2.DropSetAsideResponse]
     AddController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]
@@ -160,6 +164,10 @@ class BrokerAsyncStub(BrokerStub):
     """Raises metadata.version after an upgrade of all nodes. There is no way back."""
     DescribeLogDirs: _aio.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]  # type: ignore[assignment]
     """The broker asked tells of its own logs only."""
+    ListSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]  # type: ignore[assignment]
+    """Records that this broker has kept instead of deleting them."""
+    ReadSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]  # type: ignore[assignment]
+    DropSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.DropSetAsideRequest, _broker_pb2.DropSetAsideResponse]  # type: ignore[assignment]
     AddController: _aio.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]  # type: ignore[assignment]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _aio.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]  # type: ignore[assignment]
@@ -398,6 +406,28 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.DescribeLogDirsResponse, _abc.Awaitable[_broker_pb2.DescribeLogDirsResponse]]:
         """The broker asked tells of its own logs only."""
+
+    @_abc_1.abstractmethod
+    def ListSetAside(
+        self,
+        request: _broker_pb2.ListSetAsideRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.ListSetAsideResponse, _abc.Awaitable[_broker_pb2.ListSetAsideResponse]]:
+        """Records that this broker has kept instead of deleting them."""
+
+    @_abc_1.abstractmethod
+    def ReadSetAside(
+        self,
+        request: _broker_pb2.ReadSetAsideRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.ReadSetAsideResponse, _abc.Awaitable[_broker_pb2.ReadSetAsideResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def DropSetAside(
+        self,
+        request: _broker_pb2.DropSetAsideRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.DropSetAsideResponse, _abc.Awaitable[_broker_pb2.DropSetAsideResponse]]: ...
 
     @_abc_1.abstractmethod
     def AddController(

@@ -56,6 +56,7 @@ from .metadata_description import MetadataDescriptions
 from .produce_stream import ProduceStream
 from .response_budget import ResponseBudget
 from .security import SecurityCalls
+from .set_aside import SetAsideCalls
 from .throttling import while_logged_in
 from .transactions import TransactionCalls
 
@@ -111,7 +112,9 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
     )
 
 
-class BrokerService(DigestCalls, SecurityCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer):
+class BrokerService(
+    DigestCalls, SecurityCalls, SetAsideCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer
+):
     """The gRPC service Broker. One instance serves all clients."""
 
     def __init__(

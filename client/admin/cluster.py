@@ -41,6 +41,7 @@ from ..structs import (
 )
 from .groups import AsyncGroupAdmin
 from .security import AsyncSecurityAdmin
+from .set_aside import AsyncSetAsideAdmin
 from .transactions import AsyncTransactionAdmin
 
 Result = TypeVar("Result")
@@ -54,7 +55,7 @@ gives up.
 """
 
 
-class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin):
+class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin, AsyncSetAsideAdmin):
     """The admin client for asyncio. It is bound to the event loop that first uses it."""
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
@@ -458,6 +459,10 @@ class Admin:
     import_scram_credentials = _blocking(AsyncAdmin.import_scram_credentials)
     describe_client_quotas = _blocking(AsyncAdmin.describe_client_quotas)
     alter_client_quotas = _blocking(AsyncAdmin.alter_client_quotas)
+
+    list_set_aside = _blocking(AsyncAdmin.list_set_aside)
+    read_set_aside = _blocking(AsyncAdmin.read_set_aside)
+    drop_set_aside = _blocking(AsyncAdmin.drop_set_aside)
 
     close = _blocking(AsyncAdmin.close)
 

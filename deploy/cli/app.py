@@ -36,6 +36,7 @@ COMMANDS: Final = (
     LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
     LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
     LazyCommand("transactions", "transactions:commands", "Find and end open transactions."),
+    LazyCommand("set-aside", "set_aside:commands", "List, export and drop records that brokers have set aside."),
     LazyCommand("acls", "acls:commands", "Manage ACLs, which say who may do what."),
     LazyCommand("users", "users:commands", "Manage the users that can log in with a password."),
     LazyCommand("configs", "configs:commands", "Set cluster-wide defaults for all topics."),

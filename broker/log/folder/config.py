@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from ..compaction.cleaner_config import LogCleanerConfig
+
+SET_ASIDE_BYTES_MAX: Final = 10 << 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,4 +21,5 @@ class LogManagerConfig:
     recovery_threads: int = 4
     open_segments_max: int | None = None  # None: half of what the process may have open
     reserved_bytes: int | None = None  # None: see disk_gauge.py
+    set_aside_bytes_max: int = SET_ASIDE_BYTES_MAX
     cleaner: LogCleanerConfig = LogCleanerConfig()  # frozen

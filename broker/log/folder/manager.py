@@ -40,6 +40,7 @@ from .housekeeping import LogHousekeeping
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 from .run_marker import RunMarker
+from .set_aside import SetAside, SetAsideFolders, SetAsideReason
 
 logger = logging.getLogger(__name__)
 
@@ -81,6 +82,7 @@ class LogManager:
         self._on_log_failure: OnLogFailure | None = None
         self.checkpointer = Checkpointer(self.logs, file_system, folder)
         self.disk = DiskWatch(DiskGauge(config.reserved_bytes), file_system, folder, clock)
+        self.set_aside_folders = SetAsideFolders(file_system, folder, clock, self.disk, config.set_aside_bytes_max)
         self._housekeeping = LogHousekeeping(
             self.logs, self.checkpointer, config, clock, file_system, self._delete_undeleted, self.disk.gauge
         )
@@ -275,14 +277,17 @@ class LogManager:
             except KafkaStorageError as error:
                 logger.error("log_delete_failed partition=%s error=%s", self.logs[key].topic_partition, error)
 
-    def set_aside(self, topic_id_partition: TopicIdPartition) -> None:
+    def set_aside(
+        self, topic_id_partition: TopicIdPartition, reason: SetAsideReason = SetAsideReason.STRAY
+    ) -> SetAside:
         """Rule 24: keeps a log with an unknown topic id under another name. An operator may remove it.
 
         :raises KafkaStorageError: the disk failed.
         """
-        log = self.logs[topic_id_partition]
-        path = self._rename(topic_id_partition, stray_name(log.topic_partition, uuid4().hex))
+        log, unique = self.logs[topic_id_partition], uuid4().hex
+        path = self._rename(topic_id_partition, stray_name(log.topic_partition, unique))
         logger.warning("log_set_aside partition=%s topic_id=%s folder=%s", log.topic_partition, log.topic_id, path)
+        return self.set_aside_folders.renamed(log, unique, reason)
 
     def _rename(self, key: TopicIdPartition, name: str) -> str:
         log = self.logs[key]

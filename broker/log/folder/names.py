@@ -24,6 +24,7 @@ CONTROLLERS_FOLDER: Final = "metadata"
 """The data of the controller in a combined node whose file does not set metadata.log.dir."""
 _PARTITION_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(\d+)")
 _GONE_FOLDER: Final = re.compile(r".+-\d+\.[0-9a-f]{32}(-delete|-stray)")
+_STRAY_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})\.([0-9a-f]{32})-stray")
 _FILE_OF_A_LOG: Final = re.compile(
     rf"\d{{20}}\..+|({'|'.join(map(re.escape, (PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT, OFFSET_GAPS)))})(\.tmp)?"
 )
@@ -50,6 +51,12 @@ def deleted_name(topic_partition: TopicPartition, unique: str) -> str:
 def stray_name(topic_partition: TopicPartition, unique: str) -> str:
     """Returns the name of a folder that was set aside (rule 24)."""
     return _gone_name(topic_partition, unique, STRAY_SUFFIX)
+
+
+def parse_stray_name(name: str) -> tuple[TopicPartition, str] | None:
+    """The reverse of `stray_name`; None for any other name. A very long name of a topic has lost its end."""
+    match = _STRAY_FOLDER.fullmatch(name)
+    return None if match is None else (TopicPartition(match[1], int(match[2])), match[3])
 
 
 def _gone_name(topic_partition: TopicPartition, unique: str, suffix: str) -> str:

@@ -287,6 +287,17 @@ GRPC_CALLS: Final = (
         rights=(DESCRIBE_CLUSTER,),
         request=lambda _: messages.DescribeLogDirsRequest(),
     ),
+    Row(api="ListSetAside", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListSetAsideRequest()),
+    Row(
+        api="ReadSetAside",
+        rights=(DESCRIBE_CLUSTER, READ_TOPIC),
+        request=lambda r: messages.ReadSetAsideRequest(reference=messages.SetAsideReference(topic=r.name)),
+    ),
+    Row(
+        api="DropSetAside",
+        rights=(ALTER_CLUSTER, DELETE_TOPIC),
+        request=lambda r: messages.DropSetAsideRequest(reference=messages.SetAsideReference(topic=r.name)),
+    ),
     Row(
         api="DescribeAcls",
         rights=(DESCRIBE_CLUSTER,),

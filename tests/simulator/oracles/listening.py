@@ -242,12 +242,12 @@ class _Logs:
         oracles.logs.drop(broker_id, partition)
         oracles.compactions.forget(broker_id, partition)
 
-    def _set_aside(self, set_aside: Callable[..., None], manager: LogManager, partition: TopicIdPartition) -> None:
+    def _set_aside(self, set_aside: Callable[..., Any], manager: LogManager, partition: TopicIdPartition, *reason: Any) -> Any:
         """A broker's log is set aside. If the broker gets the partition again, it starts with an empty log."""
         oracles = self._oracles
         broker_id = current_node_id()
         name = str(manager.logs[partition].topic_partition)
-        set_aside(manager, partition)
+        entry = set_aside(manager, partition, *reason)
         if (
             partition.topic_id not in oracles.metadata.removed
             and (broker_id, partition) not in oracles.metadata.unassigned
@@ -255,6 +255,7 @@ class _Logs:
             oracles.findings.report(24, f"broker {broker_id} set the log of {name} aside, and is still its replica")
         oracles.logs.drop(broker_id, partition)
         oracles.compactions.forget(broker_id, partition)
+        return entry
 
 
 class _Replicas:

@@ -1,0 +1,186 @@
+"""Finds and reads the records that brokers have set aside instead of deleting them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from ...proto.errors import CorruptRecordError, KafkaError, ResourceNotFoundError
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ...proto.records.batch import (
+    HEADER_SIZE,
+    LOG_APPEND_TIME_FLAG,
+    MAGIC_V2,
+    RecordBatchHeader,
+    check_batch,
+    parse_header,
+)
+from ...proto.records.transaction_marker import read_marker
+from ..structs import ConsumerRecord, SetAsideInfo
+
+if TYPE_CHECKING:
+    from ..admin import Admin
+    from ..produce.delivery_future import DeliveryFuture
+    from ..producer import Producer
+
+_MAGIC_AT: Final = 16
+_SEGMENT_OFFSETS_MAX: Final = 2**31
+_RECORDS_IN_FLIGHT_MAX: Final = 10_000
+
+
+@dataclass(slots=True)
+class ExportCounts:
+    """What an export has met so far."""
+
+    records: int = 0
+    uncommitted_records: int = 0  # left out: their transaction was aborted, or has no marker here
+    damaged_bytes: int = 0  # left out: they are no whole batch
+
+
+def name_of(entry: SetAsideInfo) -> str:
+    """Returns what users call an entry: its broker and the beginning of its id, such as "2:5f3a9c0172de"."""
+    return f"{entry.broker_id}:{entry.id[:12]}"
+
+
+def find_set_aside(entries: Sequence[SetAsideInfo], name: str) -> SetAsideInfo:
+    """Returns the entry with this name; see `name_of`. :raises ResourceNotFoundError: there is not exactly one"""
+    found = [each for each in entries if name in (name_of(each), f"{each.broker_id}:{each.id}")]
+    if len(found) != 1:
+        raise ResourceNotFoundError(
+            f"no running broker has set records aside under the name {name!r}. To see the names: klamm set-aside list"
+        )
+    return found[0]
+
+
+def set_aside_records(
+    admin: Admin, entry: SetAsideInfo, counts: ExportCounts, *, read_committed: bool = False
+) -> Iterator[ConsumerRecord]:
+    """Yields the records of an entry in their order, and goes on after damage. `counts` is kept up to date.
+
+    :raises KafkaError: the broker could not be asked
+    """
+    from ...proto.records.codec import decode_errors, read_batch  # here, because the codec takes long to import
+
+    uncommitted = _uncommitted_batches(admin, entry) if read_committed else set()
+    for header, batch in _batches(admin, entry, counts):
+        if header.is_control:
+            continue
+        if header.base_offset in uncommitted:
+            counts.uncommitted_records += header.record_count
+            continue
+        try:
+            decoded = list(read_batch(batch))
+        except (CorruptRecordError, *decode_errors()):
+            counts.damaged_bytes += len(batch)
+            continue
+        for record in decoded:
+            if record.offset >= entry.first_offset and (entry.end_offset is None or record.offset < entry.end_offset):
+                counts.records += 1
+                key, value, headers = record.key, record.value, list(record.headers)
+                yield ConsumerRecord(
+                    topic=entry.topic,
+                    partition=entry.partition,
+                    leader_epoch=header.partition_leader_epoch,
+                    offset=record.offset,
+                    timestamp=record.timestamp,
+                    timestamp_type=1 if header.attributes & LOG_APPEND_TIME_FLAG else 0,
+                    key=key,
+                    value=value,
+                    headers=headers,
+                    checksum=None,
+                    serialized_key_size=-1 if key is None else len(key),
+                    serialized_value_size=-1 if value is None else len(value),
+                    serialized_header_size=sum(len(name.encode()) + len(each or b"") for name, each in headers) or -1,
+                )
+
+
+def copy_to_topic(admin: Admin, producer: Producer, entry: SetAsideInfo, topic: str) -> ExportCounts:
+    """Appends the records of an entry to a topic, with their keys, headers and times, but for those of transactions
+    that were not committed. They go to the partition with their own number, or to the only one.
+
+    :raises KafkaError: the topic has no such partition, or a record was not written
+    """
+    count = len(admin.describe_topics([topic])[0].partitions)
+    if 1 < count <= entry.partition:
+        raise KafkaError(f"topic {topic!r} has no partition {entry.partition}; name one that has, or has only one")
+    counts = ExportCounts()
+    sent: list[DeliveryFuture] = []
+
+    def wait() -> None:
+        producer.flush()
+        while sent:
+            sent.pop().get()
+
+    for record in set_aside_records(admin, entry, counts, read_committed=True):
+        time_ms = record.timestamp if record.timestamp >= 0 else None
+        sent.append(producer.send(topic, record.value, record.key, record.headers, entry.partition % count, time_ms))
+        if len(sent) >= _RECORDS_IN_FLIGHT_MAX:
+            wait()
+    wait()
+    return counts
+
+
+def _uncommitted_batches(admin: Admin, entry: SetAsideInfo) -> set[int]:
+    """The base offsets of the batches of transactions whose commit marker is not among the records."""
+    undecided: dict[int, list[int]] = {}
+    aborted: set[int] = set()
+    for header, batch in _batches(admin, entry, ExportCounts()):
+        if header.is_control:
+            marker = read_marker(batch, header)
+            if marker is not None:
+                ended = undecided.pop(header.producer_id, [])
+                aborted.update(() if marker.commits else ended)
+        elif header.is_transactional:
+            undecided.setdefault(header.producer_id, []).append(header.base_offset)
+    return aborted.union(*undecided.values())
+
+
+def _batches(admin: Admin, entry: SetAsideInfo, counts: ExportCounts) -> Iterator[tuple[RecordBatchHeader, bytes]]:
+    segment: int | None = 0
+    while segment is not None:
+        first = admin.read_set_aside(entry, segment, 0)
+        base = first.segment
+
+        def read(position: int, base: int = base) -> bytes:
+            return admin.read_set_aside(entry, base, position).data
+
+        yield from _whole_batches(first.data, read, base, counts)
+        segment = first.next_segment
+
+
+def _whole_batches(
+    data: bytes, read: Callable[[int], bytes], base_offset: int, counts: ExportCounts
+) -> Iterator[tuple[RecordBatchHeader, bytes]]:
+    """The batches of one segment file that pass their checks. `data` is its beginning; `read` gets more."""
+    at, position, is_at_end = 0, len(data), not data
+    while at < len(data) or not is_at_end:
+        header = parse_header(data, at) if len(data) - at >= HEADER_SIZE else None
+        may_be_batch = header is None or _is_plausible(header, base_offset)
+        if may_be_batch and not is_at_end and (header is None or at + header.size_bytes > len(data)):
+            more = read(position)
+            data, at, position, is_at_end = data[at:] + more, 0, position + len(more), not more
+        elif may_be_batch and header is not None and _is_whole(data, at):
+            yield header, data[at : at + header.size_bytes]
+            at += header.size_bytes
+        else:
+            magic = data.find(MAGIC_V2, at + _MAGIC_AT + 1)
+            skipped = max(1, (len(data) if magic < 0 else magic) - _MAGIC_AT - at)
+            counts.damaged_bytes += skipped
+            at += skipped
+
+
+def _is_plausible(header: RecordBatchHeader, base_offset: int) -> bool:
+    return (
+        header.magic == MAGIC_V2
+        and HEADER_SIZE <= header.size_bytes <= RECORD_BATCH_BYTES_MAX
+        and 0 <= header.base_offset - base_offset < _SEGMENT_OFFSETS_MAX
+    )
+
+
+def _is_whole(data: bytes, position: int) -> bool:
+    try:
+        check_batch(data, position)
+    except KafkaError:
+        return False
+    return True
