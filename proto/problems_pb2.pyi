@@ -50,6 +50,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """
     SETTINGS_LOST: _ProblemKind.ValueType  # 33
     """a recovered topic deletes nothing until its settings are given again"""
+    RECORDS_KEPT: _ProblemKind.ValueType  # 50
+    """a follower keeps records that a leader has deleted too early by the follower's clock"""
     REPAIRED: _ProblemKind.ValueType  # 64
     """Events: over when they are told.
     damaged offsets were fetched from another replica
@@ -60,6 +62,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a log was found shorter than it had been; the other replicas fill it up"""
     BEST_LOG_ELECTED: _ProblemKind.ValueType  # 67
     """a leader was chosen by comparing the logs"""
+    SET_ASIDE_DROPPED: _ProblemKind.ValueType  # 80
+    """records that were set aside as a precaution have made room for newer ones"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
     """A number belongs to one kind for good. A reader that does not know a kind takes it for a fault."""
@@ -89,6 +93,8 @@ records that a replica had to give up are kept in a folder of their own
 """
 SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
+RECORDS_KEPT: ProblemKind.ValueType  # 50
+"""a follower keeps records that a leader has deleted too early by the follower's clock"""
 REPAIRED: ProblemKind.ValueType  # 64
 """Events: over when they are told.
 damaged offsets were fetched from another replica
@@ -99,6 +105,8 @@ LOG_SHORTENED: ProblemKind.ValueType  # 66
 """a log was found shorter than it had been; the other replicas fill it up"""
 BEST_LOG_ELECTED: ProblemKind.ValueType  # 67
 """a leader was chosen by comparing the logs"""
+SET_ASIDE_DROPPED: ProblemKind.ValueType  # 80
+"""records that were set aside as a precaution have made room for newer ones"""
 Global___ProblemKind: _TypeAlias = ProblemKind  # noqa: Y015
 
 @_typing.final

@@ -41,6 +41,7 @@ class ReplicaPosition(_message.Message):
     CLEANED_BY_EPOCH_FIELD_NUMBER: _builtins.int
     CONFIRMED_ROUND_FIELD_NUMBER: _builtins.int
     THROTTLED_FIELD_NUMBER: _builtins.int
+    WANTS_LOG_START_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     current_leader_epoch: _builtins.int
@@ -62,6 +63,8 @@ class ReplicaPosition(_message.Message):
     """the last confirm_round that this follower was sent in this leader epoch; 0: none"""
     throttled: _builtins.bool
     """no records for now, unless this replica is in sync; another position will follow"""
+    wants_log_start: _builtins.bool
+    """with `remove`: its disk is full, and it is to be sent the log start alone, once"""
     def __init__(
         self,
         *,
@@ -77,10 +80,11 @@ class ReplicaPosition(_message.Message):
         cleaned_by_epoch: _builtins.int = ...,
         confirmed_round: _builtins.int = ...,
         throttled: _builtins.bool = ...,
+        wants_log_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -155,6 +159,10 @@ class ReplicaPartitionData(_message.Message):
     CONFIRM_ROUND_FIELD_NUMBER: _builtins.int
     CLEANED_BY_FIELD_NUMBER: _builtins.int
     CLEANED_BY_EPOCH_FIELD_NUMBER: _builtins.int
+    EXPLAINED_TO_FIELD_NUMBER: _builtins.int
+    DUE_MS_FIELD_NUMBER: _builtins.int
+    GAP_END_OFFSET_FIELD_NUMBER: _builtins.int
+    IS_LOG_START_ONLY_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     error_code: _builtins.int
@@ -174,6 +182,13 @@ class ReplicaPartitionData(_message.Message):
     """what its log lacks went for the sake of records below this; 0: not known"""
     cleaned_by_epoch: _builtins.int
     """leader epoch of the last of these records; set where cleaned_by is"""
+    explained_to: _builtins.int
+    """Why the log starts at log_start_offset (broker/log/start_mark.py). Absent if that is 0, and from older versions."""
+    due_ms: _builtins.int
+    gap_end_offset: _builtins.int
+    """with diverging_epoch: from its end up to here, compaction has left no record"""
+    is_log_start_only: _builtins.bool
+    """the answer to wants_log_start; the logs were not compared"""
     @_builtins.property
     def diverging_epoch(self) -> Global___EpochEndOffset:
         """set: truncate to the point this names and ask again (KIP-595 form of KIP-320)"""
@@ -194,12 +209,18 @@ class ReplicaPartitionData(_message.Message):
         confirm_round: _builtins.int = ...,
         cleaned_by: _builtins.int = ...,
         cleaned_by_epoch: _builtins.int = ...,
+        explained_to: _builtins.int | None = ...,
+        due_ms: _builtins.int = ...,
+        gap_end_offset: _builtins.int = ...,
+        is_log_start_only: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diverging_epoch", b"diverging_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "diverging_epoch", b"diverging_epoch", "explained_to", b"explained_to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "error_code", b"error_code", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "offset_gaps", b"offset_gaps", "partition", b"partition", "records", b"records", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "offset_gaps", b"offset_gaps", "partition", b"partition", "records", b"records", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__explained_to: _TypeAlias = _typing.Literal["explained_to"]  # noqa: Y015
+    _WhichOneofArgType__explained_to: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__explained_to) -> _WhichOneofReturnType__explained_to | None: ...
 
 Global___ReplicaPartitionData: _TypeAlias = ReplicaPartitionData  # noqa: Y015
 

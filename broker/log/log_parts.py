@@ -12,6 +12,7 @@ from .offset_gaps import OffsetGaps
 from .producer_snapshots import ProducerSnapshots
 from .producer_state import ProducerStates
 from .segments.segment_list import SegmentList
+from .start_mark import StartMark
 
 
 class AppendedBatch(NamedTuple):
@@ -38,4 +39,5 @@ class LogParts(NamedTuple):
     is_cut: bool = False  # recovery removed more than one half-written batch
     epochs_owed: bool = False  # their checkpoint must be written before the next append
     epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync
+    start_mark: StartMark | None = None  # None: the log is new
     damage: FoundDamage = FoundDamage()

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from bisect import bisect_right
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final
 
 from ...proto.errors import KafkaStorageError
@@ -71,6 +73,16 @@ class OldSegments:
             retention_ms=config.retention_ms,
             retention_bytes=config.retention_bytes,
         )
+
+    def count_below(self, offset: Offset, log_end_offset: Offset) -> int:
+        """Returns how many segments hold nothing from `offset` on; that may be all of them."""
+        count = bisect_right(self._segments.ends(log_end_offset), offset)
+        return count - (count == len(self._segments) and not self._segments.active.size)
+
+    def are_too_much(self, count: int, config: LogConfig) -> bool:
+        """True if retention.bytes deletes the first `count` segments, however old they are."""
+        rest = sum(segment.size for segment in islice(self._segments, count, None))
+        return config.retention_bytes is not None and rest >= config.retention_bytes
 
     def drop(self, count: int) -> None:
         """Removes the first `count` segments from the log. :raises OSError: the disk failed; some may be left."""

@@ -52,6 +52,7 @@ from .segment_roller import SegmentRoller
 from .segments.batch_time import FindFirst, first_record_at
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
 from .segments.segment_list import SegmentList
+from .start_mark import StartMark
 
 logger = logging.getLogger(__name__)
 
@@ -75,6 +76,9 @@ class PartitionLog:
         self.aborted = parts.aborted
         self.log_start_offset = parts.log_start_offset
         self.log_end_offset = parts.log_end_offset
+        self.start_mark = parts.start_mark or StartMark(storage.file_system, storage.directory)
+        self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
+        self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
         self.is_cut = parts.is_cut
         # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
         # the log end up to it were committed, and only other replicas can have them (rule 40).
@@ -576,6 +580,8 @@ class PartitionLog:
         # An empty segment that begins later counts too: if it reappeared, records below it would never be copied.
         holds_data = self._segments.size_bytes > 0 or self._segments.base_offset > offset
         self._owes_removal = self._owes_removal or holds_data or self._flusher.truncation_pending
+        if offset > self._segments.base_offset:  # otherwise a start would take what is below for a missing segment
+            self.start_mark.store(offset)
         self._flusher.truncated_to(offset)
         self.truncations += 1
         self.log_start_offset = self.log_end_offset = offset
@@ -591,6 +597,7 @@ class PartitionLog:
         if self._owes_removal:  # otherwise a power cut could restore the old segments beside the new ones
             self.storage.file_system.sync_folder(self.directory)
             self._owes_removal = False
+        self.start_mark.store(offset)
         self._lower_checkpoints()  # a full disk has space now; this must succeed before anything is copied
         self.producer_states.clear(offset)
         self._epochs.clear()
@@ -613,6 +620,7 @@ class PartitionLog:
         if moves:
             self.log_start_offset = offset
             self._epochs.truncate_from_start(offset)
+        self.start_mark.explain(offset, self.log_start_offset)
         if at_once and (moves or self._owes_log_start) and self.checkpoint_now is not None:
             self._owes_log_start = True  # until it is written, even if only a later call succeeds
             try:
@@ -632,12 +640,27 @@ class PartitionLog:
         """
         if not self.config.is_known:
             return False
-        count = self._old_segments.count_deletable(
+        count = self._count_deletable(now_ms, high_watermark)
+        if count:
+            self._pass_segments(count, now_ms)
+        return count > 0
+
+    def _count_deletable(self, now_ms: int | None, high_watermark: Offset) -> int:
+        if not self.applies_retention:
+            return self._old_segments.count_below(min(self.log_start_offset, high_watermark), self.log_end_offset)
+        return self._old_segments.count_deletable(
             self.config, now_ms, self.log_start_offset, self.log_end_offset, high_watermark
         )
-        if count:
-            self.advance_log_start_to(max(self._segments.ends(self.log_end_offset)[count - 1], self.log_start_offset))
-        return count > 0
+
+    def _pass_segments(self, count: int, now_ms: int | None) -> None:
+        end = self._segments.ends(self.log_end_offset)[count - 1]
+        if end > self.log_start_offset:
+            is_for_size = self._old_segments.are_too_much(count, self.config)
+            self.start_mark.due_ms = 0 if is_for_size or now_ms is None else max(self.start_mark.due_ms, now_ms)
+            self.advance_log_start_to(end)
+            if self.on_retention is not None:
+                self.on_retention()
+        self.start_mark.write(self.log_start_offset)
 
     def delete_old_segments(self, now_ms: int, high_watermark: Offset) -> int:
         """Applies retention and returns the number of deleted segments. Their files are only renamed, see
@@ -648,16 +671,14 @@ class PartitionLog:
         if not self.config.is_known:
             return 0
         try:
-            count = self._old_segments.count_deletable(
-                self.config, now_ms, self.log_start_offset, self.log_end_offset, high_watermark
-            )
+            count = self._count_deletable(now_ms, high_watermark)
             if not count:
                 return 0
             self.storage.check_descriptors(self._segments.active.path)
-            end = self._segments.ends(self.log_end_offset)[count - 1]
             if count == len(self._segments):
                 self._roll(self.log_end_offset, now_ms, to_delete=True)
-            self.advance_log_start_to(max(end, self.log_start_offset))
+            self._pass_segments(count, now_ms)
+            self.start_mark.sync()
             self._old_segments.drop(count)
         except (OSError, CorruptFileError) as error:
             raise self.storage.error("deleting old segments failed", error) from error

@@ -47,6 +47,7 @@ from .segments.segment import (
 )
 from .segments.segment_list import SegmentList
 from .segments.segment_swap import complete_swaps
+from .start_mark import StartMark
 from .truncation_mark import TruncationMark
 
 logger = logging.getLogger(__name__)
@@ -140,6 +141,8 @@ class _Loader:
             self._gaps.load()
         segments = [self._segment(base) for base in _offsets(names, LOG_SUFFIX)]
         snapshots = ProducerSnapshots(self._file_system, directory, _offsets(names, SNAPSHOT_SUFFIX))
+        start_mark = StartMark(self._file_system, directory)
+        log_start_offset = start_mark.load(names, log_start_offset, segments[0].base_offset if segments else None)
         self._read_epochs()
         if not segments:
             segments = [self._new_segment(log_start_offset or Offset(0))]
@@ -156,6 +159,7 @@ class _Loader:
             segments = [self._new_segment(start)]
             self._end_offset = start
             self._is_cut = True
+        start_mark.loaded(start)
         end = Offset(self._end_offset)
         self._settle_epochs(segments, start, end, clean=clean)
         rows = SegmentList(segments)
@@ -181,6 +185,7 @@ class _Loader:
             self._is_cut,
             self._epochs_owed,
             epochs_unsynced=not clean and bool(self._epochs_on_disk),
+            start_mark=start_mark,
         )
 
     @property

@@ -360,9 +360,15 @@ class LeaderReplica:
 
     def advance_log_start_to(self, offset: Offset) -> None:
         """Deletes the records below `offset`. :raises KafkaStorageError: the disk failed."""
+        if offset >= self._log.log_start_offset:
+            self._log.start_mark.due_ms = 0  # all that is gone was asked for now, whatever its age
         if self._log.advance_log_start_to(offset):
-            for stream in tuple(self.armed):
-                stream.log_start_ready(self.key)
+            self.log_start_advanced()
+
+    def log_start_advanced(self) -> None:
+        """Tells the followers, which delete nothing by themselves."""
+        for stream in tuple(self.armed):
+            stream.log_start_ready(self.key)
 
     def follower_log_start(self, broker_id: BrokerId, log_start_offset: Offset) -> None:
         """Records the log start offset that a follower has reported."""

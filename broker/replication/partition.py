@@ -28,10 +28,11 @@ from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
 from ..log.partition_log import PartitionLog
+from .guard import GuardWork, ReplicaGuard
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
 from .problems import ReplicaProblems
 from .purgatory import FetchQueue
-from .rules.follower import Action, AppendRecords, LeaderResponse, StartOverAt, TruncateTo, decide
+from .rules.follower import Action, AppendRecords, Discard, LeaderResponse, StartOverAt, TruncateTo, decide
 from .rules.leader import LeaderState
 from .rules.offsets import check_order, follower_high_watermark
 from .traffic import TopicTraffic
@@ -55,6 +56,9 @@ class PartitionHost(LeaderHost, Protocol):
 
     @property
     def problems(self) -> ReplicaProblems: ...
+
+    @property
+    def conflicts(self) -> GuardWork: ...
 
     def replica_failed(self, partition: Partition, error: KafkaStorageError) -> None:
         """Asks the controllers to remove this replica from the ISR, and to end its leadership."""
@@ -104,6 +108,8 @@ class Partition:
         self._offer_again_ms = 0  # not before that time again
         self.waits_for_space = False  # a follower that copies nothing until its disk has space
         self._alone_until_ms = 0  # until then, failures of the log are not reported to the controllers again
+        self.guard: Final = ReplicaGuard(self)
+        log.applies_retention = False
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
@@ -219,6 +225,9 @@ class Partition:
             log=self.log,
             produces=produces,
         )
+        self.guard.take(image)
+        self.log.applies_retention = True
+        self.log.on_retention = self.leader.log_start_advanced
         try:
             self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)
         except KafkaStorageError as error:
@@ -270,8 +279,9 @@ class Partition:
             )
         if self.refetch:
             self._refetch()
+        resumes = self.guard.take(image)
         if self.may_fetch:
-            return False
+            return resumes
         self.may_fetch = True
         self._check_log()
         return True
@@ -369,6 +379,7 @@ class Partition:
         leader, self.leader = self.leader, None
         if leader is not None:
             self._high_watermark = leader.state.high_watermark
+            self.log.applies_retention, self.log.on_retention = False, None
             leader.resign(error)
         if self._follower_fetches is not None:
             self._follower_fetches.finish_all()
@@ -416,7 +427,12 @@ class Partition:
         if records is None:
             records = data.records
         response = _response_of(data, has_records=bool(records))
+        if data.is_log_start_only or self.guard.waits_for is not None:
+            return self._take_log_start_only(data, response)
         action = decide(LeaderEpoch(-1) if self.leader_epoch is None else self.leader_epoch, self.log, response)
+        if isinstance(action, (TruncateTo, StartOverAt)):
+            action = self.guard.check_cut(action, response, data)
+        high_watermark = self._high_watermark
         if isinstance(action, AppendRecords):
             self._append(data, records, response)
         elif isinstance(action, TruncateTo):
@@ -436,8 +452,17 @@ class Partition:
         elif isinstance(action, StartOverAt):
             self._start_over(action.offset if self.electable else response.log_start_offset)
             self._note_epoch(response.leader_epoch)
+        if self._high_watermark < high_watermark:
+            self.guard.high_watermark_fell()
         check_order(self.log.log_start_offset, self._high_watermark, self.log.log_end_offset)
         return action
+
+    def _take_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
+        """A follower that has withdrawn its position takes nothing else from its leader."""
+        is_current = data.is_log_start_only and response.leader_epoch == self.leader_epoch
+        if is_current and self.guard.waits_for is None and self.guard.explains_log_start(data):
+            self.log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
+        return Discard()
 
     def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse) -> None:
         log = self.log
@@ -474,7 +499,8 @@ class Partition:
             if self._follower_stable_fetches is not None:
                 committed = ((self._high_watermark, SURELY_ENOUGH_BYTES),)
                 self._follower_stable_fetches.advance(self._high_watermark, self.last_stable_offset, committed)
-        if response.log_start_offset > log.log_start_offset:
+        is_settled = response.log_start_offset == log.log_start_offset and self.guard.has_matched
+        if not is_settled and self.guard.allows_log_start(response, data):
             log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
 
     def _check_space(self, disk: DiskGauge) -> None:
@@ -502,9 +528,6 @@ class Partition:
             offset,
             self.high_watermark,
         )
-        if offset < self.high_watermark:
-            # Only an unclean election can cause this: the operator chose to lose committed records.
-            logger.warning("committed_records_lost partition=%s from=%d to=%d", self, offset, self.high_watermark)
         try:
             self.log.truncate_to(offset)
         finally:

@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from ...cluster.clock import Clock
 from ...cluster.config_key import LONG_MAX
 from ...cluster.delta import LocalPartition, MetadataDelta
+from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
@@ -23,10 +24,13 @@ from ...proto.transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError
 from ..log.folder.manager import LogManager
+from ..log.folder.set_aside import SetAsideReason
 from ..log.log_config import LogConfig
+from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
+from .namesakes import check_namesake, has_wrong_topic_id
 from .partition import Partition
-from .problems import ReplicaProblems
+from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
 from .rules.isr import IsrProposal
 from .rules.replication_quota import ReplicationQuota
@@ -102,6 +106,7 @@ class Partitions:
         self._unsettled: dict[LeaderReplica, None] = {}  # leaders whose state depends on time
         self._unbegun: dict[Partition, None] = {}  # leaders that the full disk keeps from beginning
         self._offer_unbegun_ms = 0  # when to offer them to other brokers again
+        self._ask_log_starts_ms = 0  # when followers that wait for space ask for them again
         self._limits = (False, False)  # of the disk, as followers know them
         self._roleless: dict[TopicIdPartition, int] = {}  # their log could not be created or emptied; when to retry
         self.flushes_before_acks = False  # some topic has set flush.messages
@@ -125,6 +130,15 @@ class Partitions:
             broker_epoch=broker_epoch,
             random=random,
         )
+        self.conflicts: Final = Conflicts(
+            broker_id,
+            log_manager.set_aside_folders,
+            self.problems,
+            fetch=self._ask_again,
+            submit=submit,
+            broker_epoch=broker_epoch,
+            random=random,
+        )
         self._failure_sender: CommandSender[FailingReplica] = CommandSender(
             FailedReplicas(broker_id, full_brokers), submit=submit, broker_epoch=broker_epoch, random=random
         )
@@ -137,6 +151,8 @@ class Partitions:
         for name, work in (
             ("isr-sender", self._isr_sender.run),
             ("replica-failure-sender", self._failure_sender.run),
+            ("replica-conflict-sender", self.conflicts.sender.run),
+            ("replica-set-aside", self.conflicts.run),
             ("replica-tick", self._tick),
         ):
             task = asyncio.create_task(work(), name=name)
@@ -227,6 +243,11 @@ class Partitions:
         else:
             self._fetchers.follow(partition)
 
+    def _ask_again(self, key: PartitionKey) -> None:
+        partition = self.by_key.get(key)
+        if partition is not None and partition.leader is None and partition.may_fetch:
+            self._fetch(partition)
+
     async def _renew_fetchers(self) -> None:
         self._fetchers_renewed += 1
         await self._fetchers.metadata_changed(self._image)
@@ -270,6 +291,12 @@ class Partitions:
                 gauge.has_waiting = gauge.refuses_copies
                 self._copy_again()
             self._limits = limits
+            if gauge.has_waiting and now_ms >= self._ask_log_starts_ms:
+                self._ask_log_starts_ms = now_ms + LOOK_AGAIN_MS
+                for partition in self.by_key.values():
+                    if partition.waits_for_space:
+                        self._ask_again(partition.key)
+            self.conflicts.tick(now_ms)
             if self._roleless and not self.disk_gauge.has_nothing_left:
                 await self._try_roleless(now_ms)
 
@@ -297,8 +324,7 @@ class Partitions:
         for partition in self.by_key.values():
             if partition.waits_for_space:
                 partition.waits_for_space = False
-                if partition.leader is None and partition.may_fetch:
-                    self._fetch(partition)
+                self._ask_again(partition.key)
 
     async def _try_roleless(self, now_ms: int) -> None:
         async with self._changes:
@@ -400,6 +426,7 @@ class Partitions:
         """Makes a replica lead or follow, as the metadata says."""
         try:
             partition = self._partition_for(local)
+            partition.guard.controllers_decide = self._image.metadata_version >= LOGS_COMPARED_LEVEL
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
                 partition.lead(local.partition, self.clock.monotonic_ms())
@@ -438,6 +465,8 @@ class Partitions:
             return partition
         config = self._config_of(local.topic.name, topic_id_partition.topic_id)
         try:
+            if check_namesake(self._log_manager, local, self._image, self.broker_id, self.problems):
+                self.conflicts.folders_changed()
             log = self._log_manager.create(
                 local.topic.name, topic_id_partition.topic_id, key[1], LogConfig.from_topic_config(config)
             )
@@ -472,6 +501,7 @@ class Partitions:
         self._roleless.pop(topic_id_partition, None)
         partition = self.by_key.pop((topic_id_partition.topic_id.bytes, topic_id_partition.partition), None)
         if partition is None:
+            self.problems.clear(local.topic.name, topic_id_partition.partition, ProblemKind.CONFLICT)
             return
         name = (partition.topic, topic_id_partition.partition)
         if self.by_name.get(name) is partition:
@@ -479,8 +509,14 @@ class Partitions:
         self._fetchers.unfollow(partition)
         partition.close(error)
         self.problems.replica_removed(*name)
+        self.conflicts.replica_removed(partition.log.topic_partition)
         try:
-            self._log_manager.delete(topic_id_partition)
+            # Whoever moves a replica means to move its records, not to lose those that no other replica has (rule 36).
+            if partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                self._log_manager.set_aside(topic_id_partition, SetAsideReason.CONFLICT)
+                self.conflicts.folders_changed()
+            else:
+                self._log_manager.delete(topic_id_partition)
         except KafkaStorageError as failure:
             logger.error("log_delete_failed partition=%s error=%s", partition, failure)
 
@@ -494,6 +530,7 @@ class Partitions:
         for key in self._log_manager.logs:
             found = image.partition(key.topic_id, key.partition)
             given = found is not None and self.broker_id in found.replicas
+            given = given or has_wrong_topic_id(self._log_manager, key, image, self.broker_id)
             if not given and (key.topic_id.bytes, key.partition) not in self.by_key:
                 strays.append(key)
         for key in strays:
@@ -501,6 +538,8 @@ class Partitions:
                 self._log_manager.set_aside(key)
             except KafkaStorageError as error:
                 logger.error("log_set_aside_failed partition=%s error=%s", key, error)
+        if strays:
+            self.conflicts.folders_changed()
         return len(strays)
 
     # --- look-ups --------------------------------------------------------------------------------------------

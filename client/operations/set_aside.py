@@ -62,6 +62,7 @@ def set_aside_records(
     """
     from ...proto.records.codec import decode_errors, read_batch  # here, because the codec takes long to import
 
+    undecodable: tuple[type[Exception], ...] = (CorruptRecordError, *decode_errors())
     uncommitted = _uncommitted_batches(admin, entry) if read_committed else set()
     for header, batch in _batches(admin, entry, counts):
         if header.is_control:
@@ -71,7 +72,7 @@ def set_aside_records(
             continue
         try:
             decoded = list(read_batch(batch))
-        except (CorruptRecordError, *decode_errors()):
+        except undecodable:
             counts.damaged_bytes += len(batch)
             continue
         for record in decoded:

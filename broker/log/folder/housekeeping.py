@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, Final
 
 from ....cluster.clock import Clock
@@ -21,6 +22,7 @@ from ..disk_gauge import DiskGauge
 from ..errors import CorruptFileError, DescriptorsExhaustedError
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
+from ..start_mark import StartMark
 from .checkpointer import Checkpointer
 from .config import LogManagerConfig
 
@@ -211,6 +213,9 @@ class LogHousekeeping:
             if log is not None and self._pass_old_segments(key, log):
                 passed.append((key, log.log_start_offset))
             began_ms = await self._let_others_run(began_ms)
+        marks = [self._logs[key].start_mark for key, _ in passed if key in self._logs]
+        for first in range(0, len(marks), _SYNCS_AT_ONCE):
+            await asyncio.to_thread(_sync_marks, marks[first : first + _SYNCS_AT_ONCE])
         if passed and not await self._write_checkpoints():  # see `PartitionLog.pass_old_segments`
             return 0
         for key, log_start_offset in passed:
@@ -308,3 +313,9 @@ class LogHousekeeping:
                     remove_if_present(self._file_system, path)
             except OSError as error:  # the next start removes files with such names
                 logger.warning("removal_failed path=%s error=%s", path, error)
+
+
+def _sync_marks(marks: list[StartMark]) -> None:
+    for mark in marks:
+        with suppress(OSError):  # the log tries again before it deletes anything, and reports the error
+            mark.sync()

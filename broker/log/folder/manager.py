@@ -269,6 +269,10 @@ class LogManager:
         self._housekeeping.remove_later(path, log.config.file_delete_delay_ms)
         logger.info("log_deleted partition=%s folder=%s", log.topic_partition, path)
 
+    def is_being_deleted(self, topic_id_partition: TopicIdPartition) -> bool:
+        """True if `delete` has failed for this log, and will be repeated."""
+        return topic_id_partition in self._undeleted
+
     def _delete_undeleted(self) -> None:
         """Repeats deletions that failed."""
         for key in tuple(self._undeleted):

@@ -3,17 +3,24 @@
 A follower truncates at the point where epochs diverge and nowhere else, never to a high watermark (rule 12; KIP-101,
 KIP-279, KIP-320). The leader names the largest epoch it has that is not above ours, and that epoch's end. If we hold
 that epoch too, the logs agree up to the nearer of the two ends. If we do not, we cut back to the end of our largest
-smaller epoch and ask again, with that epoch now our last. Pure.
+smaller epoch and ask again, with that epoch now our last.
+
+`decide` says what it takes to follow this leader. Before that deletes a record, the guard must agree (rule 36):
+`guard_cut` for a truncation or a new beginning, and `judge_log_start` for a later log start. Pure.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Protocol
+from enum import Enum, auto
+from typing import Final, NamedTuple, Protocol
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import LeaderEpoch, Offset
 
+CLOCK_TOLERANCE_MS: Final = 300_000
+"""How far ahead of a follower's clock a leader's may have been when it applied retention."""
 _OUR_LEADER_EPOCH_IS_OLD: Final = frozenset(
     {ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_ID}
 )
@@ -81,7 +88,33 @@ class Discard:
     """The answer belongs to another leader epoch: do nothing (rule 11)."""
 
 
-Action = AppendRecords | TruncateTo | StartOverAt | AskAgain | BackOff | Discard
+class Objection(Enum):
+    """Why a follower does not delete what its leader lacks."""
+
+    COMMITTED = auto()  # some of it is below its high watermark
+    UNCOMPARED = auto()  # the controllers must say first whether it may be committed
+    LOG_START = auto()  # nothing explains why the leader's log starts after it
+
+
+@dataclass(frozen=True, slots=True)
+class StopFollowing:
+    """Keep the records with these offsets, ask no more, and tell the controllers."""
+
+    objection: Objection
+    first_offset: Offset
+    end_offset: Offset
+
+
+@dataclass(frozen=True, slots=True)
+class SetAsideFirst:
+    """Copy the records with these offsets; then ask again. `is_overruled`: an unclean election has cost them."""
+
+    first_offset: Offset
+    end_offset: Offset
+    is_overruled: bool
+
+
+Action = AppendRecords | TruncateTo | StartOverAt | AskAgain | BackOff | Discard | StopFollowing | SetAsideFirst
 
 _APPEND: Final = AppendRecords()
 _ASK_AGAIN: Final = AskAgain()
@@ -122,3 +155,98 @@ def _out_of_range(log: LocalLog, response: LeaderResponse) -> Action:
     if response.log_start_offset > log.log_end_offset or (empty and response.log_start_offset != log.log_end_offset):
         return StartOverAt(response.log_start_offset)
     return BackOff(response.error, for_metadata=False)
+
+
+# --- the guard (rule 36) -------------------------------------------------------------------------------------
+
+
+class LogStart(Enum):
+    """What a follower makes of its leader's log start."""
+
+    EXPLAINED = auto()  # it may delete its records below that
+    NOT_DUE = auto()  # a leader deleted them for their age, but its clock or this one is wrong
+    UNEXPLAINED = auto()  # the leader has lost them
+
+
+class Explanation(NamedTuple):
+    """What the leader says about records that it lacks. See `log/start_mark.py` for the first two."""
+
+    explained_to: Offset
+    due_ms: int = 0
+    gap_end_offset: Offset = Offset(0)  # from where the logs diverge up to here, compaction has removed its records
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Standing:
+    """What a follower knows about its own records when it is asked to delete some."""
+
+    high_watermark: Offset
+    now_ms: int = 0
+    accepted_due_ms: int = 0
+    first_batch_offset: Callable[[Offset], Offset] = Offset  # skips a gap that compaction has left at this offset
+    starts_over: bool = False  # a truncation makes it copy the whole log again, because compaction relied on the tail
+    is_overruled: bool = False  # it has not followed any leader since an unclean election that somebody asked for
+    must_keep: bool = False  # the controllers have not compared its log, so its high watermark may say too little
+    was_disputed: bool = False  # it has refused to delete these records before
+    controllers_decide: bool = True  # False: with this metadata.version, no unclean election is marked as such
+    set_aside: range = range(0)  # offsets of which a copy is on disk
+
+
+def judge_log_start(
+    log: LocalLog, leaders_start: Offset, explanation: Explanation, now_ms: int, accepted_due_ms: int
+) -> LogStart:
+    """Whether a follower may delete its records below the leader's log start.
+
+    It does not apply the topic's settings, which may have changed since. What was too old at a time that has passed is
+    too old now. So its own clock can make it keep more, but never delete more.
+    """
+    end = min(leaders_start, log.log_end_offset)
+    if end <= log.log_start_offset:
+        return LogStart.EXPLAINED
+    if explanation.explained_to < end:
+        return LogStart.UNEXPLAINED
+    is_due = explanation.due_ms <= max(now_ms + CLOCK_TOLERANCE_MS, accepted_due_ms)
+    return LogStart.EXPLAINED if is_due else LogStart.NOT_DUE
+
+
+def guard_cut(
+    action: TruncateTo | StartOverAt,
+    log: LocalLog,
+    response: LeaderResponse,
+    explanation: Explanation,
+    standing: Standing,
+) -> Action:
+    """Returns `action`, which `decide` has chosen, if the follower may carry it out now."""
+    start, end = log.log_start_offset, log.log_end_offset
+    starts_over = standing.starts_over or isinstance(action, StartOverAt)
+    is_overruled = standing.is_overruled
+    copy_from = end
+    if response.diverging_epoch is not None:
+        cut = start if isinstance(action, StartOverAt) else action.offset
+        lacked = standing.first_batch_offset(cut)
+        if lacked >= response.diverging_epoch[1]:
+            lacked = max(lacked, explanation.gap_end_offset)
+        is_committed = lacked < standing.high_watermark
+        is_overruled = is_overruled or (is_committed and not standing.controllers_decide)
+        if lacked < end and not is_overruled and (is_committed or standing.must_keep):
+            return StopFollowing(Objection.COMMITTED if is_committed else Objection.UNCOMPARED, lacked, end)
+        if lacked < end and (is_overruled or standing.was_disputed):
+            copy_from = start if starts_over else cut
+    if starts_over or action.offset == response.log_start_offset:
+        head = judge_log_start(log, response.log_start_offset, explanation, standing.now_ms, standing.accepted_due_ms)
+        if head is LogStart.UNEXPLAINED and not is_overruled:
+            return StopFollowing(Objection.LOG_START, start, min(response.log_start_offset, end))
+        if head is not LogStart.EXPLAINED:
+            copy_from = start
+    if copy_from < end and not (copy_from in standing.set_aside and end - 1 in standing.set_aside):
+        return SetAsideFirst(copy_from, end, is_overruled)
+    return action
+
+
+def is_earlier_topic(last_epoch: LeaderEpoch | None, first_leader_epoch: LeaderEpoch) -> bool:
+    """Whether a log with the name of a partition, but another topic id, can be that of a topic that was deleted.
+
+    A topic that is created again begins above the epochs of its namesake (rule 1). So a log that has the partition's
+    own epochs is the partition's own, and its topic id is wrong.
+    """
+    return last_epoch is None or last_epoch < first_leader_epoch

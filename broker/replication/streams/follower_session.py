@@ -19,7 +19,7 @@ from ....proto.errors import CorruptRecordError, KafkaStorageError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 from ...log.errors import DiskFullError
-from ..rules.follower import BackOff, Discard
+from ..rules.follower import BackOff, Discard, SetAsideFirst, StopFollowing
 from ..rules.replication_quota import ReplicationQuota
 
 if TYPE_CHECKING:
@@ -62,13 +62,17 @@ class FollowerSession:
         self, broker_epoch: BrokerEpoch, keys: Iterable[PartitionKey], credit_bytes: int = 0
     ) -> ReplicaFetchRequest:
         """A request with the current positions of these partitions; it withdraws the ones no longer followed here, and
-        those that wait for space: a leader whose ISR is small would take them back into it."""
+        those that wait for space or for their guard: a leader whose ISR is small would take them back into it.
+        """
         request = ReplicaFetchRequest(broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes)
         for key in keys:
             position = request.positions.add(topic_id=key[0], partition=key[1])
             partition = self.partitions.get(key)
-            if partition is None or partition.leader_epoch is None or partition.waits_for_space:
+            if partition is None or partition.leader_epoch is None or partition.guard.waits_for is not None:
                 position.remove = True
+            elif partition.waits_for_space:  # only the leader's log start lets it delete records, and so make space
+                position.remove = position.wants_log_start = True
+                position.current_leader_epoch = partition.leader_epoch
             else:
                 _fill(position, partition)
                 position.throttled = key in self.throttled
@@ -103,6 +107,8 @@ class FollowerSession:
             return
         if isinstance(action, Discard):
             return
+        if isinstance(action, (StopFollowing, SetAsideFirst)):
+            return  # the position was answered, and its guard says when to send the next
         if isinstance(action, BackOff):
             first_ms = _BACKOFF_FOR_METADATA_MS if action.for_metadata else _BACKOFF_MS
             # That the leader hears of an election or a deletion a moment before this broker is nothing to warn of.
@@ -150,7 +156,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     position.fetch_offset = log.log_end_offset
     # From the log, never from an answer: an empty one must not make us forget our last epoch (KAFKA-15510).
     position.last_fetched_epoch = NONE_ID if last_epoch is None else last_epoch
-    position.log_start_offset = log.log_start_offset
+    position.log_start_offset = max(log.log_start_offset, partition.guard.heard_log_start)
     position.high_watermark = partition.high_watermark
     position.confirmed_round = partition.confirmed_round
     # An electable replica holds every committed record; see `Partition.apply_leader_response`.

@@ -32,6 +32,7 @@ from ....proto.replication_pb2 import (
     ReplicaPartitionData,
     ReplicaPosition,
 )
+from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ class Position(NamedTuple):
     cleaned_by_epoch: LeaderEpoch = LeaderEpoch(0)
     confirmed_round: int = 0
     throttled: bool = False
+    log_start_only: bool = False
 
 
 class _State(Enum):
@@ -142,6 +144,11 @@ class LeaderSession:
             self._forget(key)
             if position.remove:
                 self._offered.pop(key, None)
+                if position.wants_log_start:
+                    self._positions[key] = Position(
+                        position.current_leader_epoch, Offset(0), None, 0, 0, log_start_only=True
+                    )
+                    self._ready[key] = None
             else:
                 self._arm(key, position, now_ms)
         if self._ready and self._credit_bytes > 0:
@@ -301,7 +308,7 @@ class LeaderSession:
             position = self._positions[key]
             partition = self._partitions.get(key)
             max_bytes = budget - sent_bytes
-            if partition is not None:
+            if partition is not None and not position.log_start_only:
                 max_bytes = self._allowed_bytes(partition, position, max_bytes)
                 if not max_bytes and self._rests(partition, position):
                     continue
@@ -314,7 +321,11 @@ class LeaderSession:
                 leader_epoch=position.leader_epoch,
                 fetch_offset=position.fetch_offset,
             )
-            if partition is None:
+            if position.log_start_only:
+                data.is_log_start_only = True
+                if partition is not None and self._leader_for(partition, position) is not None:
+                    _fill_log_start(data, partition)
+            elif partition is None:
                 data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
             else:
                 size_bytes = self._fill(data, partition, position, max_bytes)
@@ -397,7 +408,8 @@ class LeaderSession:
     def _fill(self, data: ReplicaPartitionData, partition: Partition, position: Position, max_bytes: int) -> int:
         """Answers one position; returns the bytes of records in the answer. There are none if `max_bytes` is 0."""
         leader = partition.leader
-        data.log_start_offset = partition.log.log_start_offset
+        if partition.log.log_start_offset:
+            _fill_log_start(data, partition)
         data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
         found = self._refusal(partition, position) or _error_or_divergence(partition, position, self.broker_id)
         if isinstance(found, ErrorCode):
@@ -405,6 +417,7 @@ class LeaderSession:
             return 0
         if found is not None:
             data.diverging_epoch.CopyFrom(found)
+            data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
             return 0
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)
@@ -443,6 +456,13 @@ class LeaderSession:
         if epoch > position.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         return None if partition.leader is not None else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
+    log = partition.log
+    data.log_start_offset = log.log_start_offset
+    data.explained_to = min(log.start_mark.explained_to, log.log_start_offset)
+    data.due_ms = log.start_mark.due_ms
 
 
 def _error_or_divergence(

@@ -163,7 +163,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 PartitionLog,
-                "delete_old_segments",
+                "_count_deletable",
                 ("self.log_end_offset, high_watermark\n", "self.log_end_offset, self.log_end_offset\n"),
             ),
         ),

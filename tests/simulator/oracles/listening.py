@@ -242,7 +242,9 @@ class _Logs:
         oracles.logs.drop(broker_id, partition)
         oracles.compactions.forget(broker_id, partition)
 
-    def _set_aside(self, set_aside: Callable[..., Any], manager: LogManager, partition: TopicIdPartition, *reason: Any) -> Any:
+    def _set_aside(
+        self, set_aside: Callable[..., Any], manager: LogManager, partition: TopicIdPartition, *reason: Any
+    ) -> Any:
         """A broker's log is set aside. If the broker gets the partition again, it starts with an empty log."""
         oracles = self._oracles
         broker_id = current_node_id()

@@ -17,6 +17,7 @@ from unittest.mock import patch
 
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
+from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import KEY, TOPIC_ID, run_in_line
 from harness.record_batches import record_batch
 from klamm.broker.log.errors import LogCorruptError
@@ -116,6 +117,7 @@ class Broker:
             Offset(0) if self.running is None else self.running.high_watermark
         )
         self.disk_gauge = self.manager.disk.gauge
+        self.conflicts = InlineConflicts()
         self.active_brokers: dict[BrokerId, BrokerEpoch] = {}
         self.proposals: list[tuple[LeaderReplica, IsrProposal]] = []
         self.held: list[tuple[BrokerId, ReplicaFetchResponse]] = []
@@ -519,6 +521,8 @@ class History:
     def _check(self) -> None:
         running = [(broker, broker.running) for broker in self._brokers.values() if broker.running is not None]
         for broker, partition in running:
+            if broker.conflicts.told:  # no disk loses anything here
+                raise Violation(f"rule 36: broker {broker.broker_id} sees a conflict: {partition.guard.waits_for}")
             if partition.leader is None:
                 continue
             high_watermark, leads = partition.high_watermark, (broker.broker_id, partition.leader.leader_epoch)

@@ -9,11 +9,14 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import COMPACTED, KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
 from klamm.broker.log.disk_gauge import DiskGauge
 from klamm.broker.replication.fetch import _divergence
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch
+from klamm.broker.replication.problems import ReplicaProblems
+from klamm.broker.replication.rules.follower import SetAsideFirst
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
@@ -24,8 +27,10 @@ from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaPartitionData
 from unit.broker.replication.streams.test_leader_session import Host
 
 
-def follower_of(disk: CleanedDisk, epoch: int) -> Partition:
+def follower_of(disk: CleanedDisk, epoch: int, *, is_unclean: bool = False) -> Partition:
+    """`is_unclean`: the epoch began with an unclean election."""
     host = cast(Any, SimpleNamespace(broker_id=BrokerId(1), clock=disk.clock, disk_gauge=DiskGauge()))
+    host.problems, host.conflicts = ReplicaProblems(1, disk.clock), InlineConflicts()
     partition = Partition(
         host,
         topic="topic",
@@ -34,7 +39,8 @@ def follower_of(disk: CleanedDisk, epoch: int) -> Partition:
         high_watermark=disk.log.log_end_offset,
         config=TopicConfig.resolve({"cleanup.policy": "compact"}),
     )
-    assert partition.follow(image(leader=2, isr=(2,), epoch=epoch))
+    unclean_epoch = LeaderEpoch(epoch if is_unclean else -1)
+    assert partition.follow(replace(image(leader=2, isr=(2,), epoch=epoch), unclean_leader_epoch=unclean_epoch))
     return partition
 
 
@@ -76,8 +82,10 @@ def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_anew(restart: 
     if restart:
         disk.checkpoint()
         disk = disk.restarted()
-    partition = follower_of(disk, 1)
-    partition.apply_leader_response(response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared)))
+    partition = follower_of(disk, 1, is_unclean=True)
+    diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared))
+    assert partition.apply_leader_response(diverging) == SetAsideFirst(Offset(0), disk.log.log_end_offset, True)
+    partition.apply_leader_response(diverging)
     for _ in range(20):
         end = leader.log.log_end_offset
         if disk.log.log_end_offset == end:
@@ -95,11 +103,13 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     assert disk.clean()
     cleaned_to = disk.log.cleaned_to
     append_keyed(disk.log, (b"late", b"1"))
-    partition = follower_of(disk, 1)
+    partition = follower_of(disk, 1, is_unclean=True)
     before = records(disk.log)
     cut = Offset(disk.log.log_end_offset - 1)
     assert cut >= cleaned_to
-    partition.apply_leader_response(response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut)))
+    diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut))
+    assert partition.apply_leader_response(diverging) == SetAsideFirst(cut, disk.log.log_end_offset, True)
+    partition.apply_leader_response(diverging)
     assert records(disk.log) == [record for record in before if record.offset < cut]
 
 

@@ -1,0 +1,351 @@
+"""Keeps a follower from deleting records on its leader's word alone (rule 36). `rules/follower.py` decides.
+
+    from        to          when
+    following   stopped     the leader wants records deleted that are committed, or may be; the controllers are told
+    following   copying     they may be deleted, but must be set aside first
+    following   keeping     the leader's log starts later for no good reason; this replica copies on, and keeps its own
+    stopped     following   a new leader epoch, or the controllers let it go on, or the log start has been explained
+    copying     following   the copy is on disk
+    keeping     following   a new leader epoch, or the log start has been explained
+
+A stopped or copying follower withdraws its position, so it falls out of the ISR like one that lags. One that is keeping
+goes on, because it can only be elected, with its longer log, once it is in the ISR.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import Final, Protocol
+
+from ...cluster.clock import Clock
+from ...cluster.image import PartitionImage
+from ...proto.errors import ErrorCode, KafkaStorageError
+from ...proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
+from ...proto.records.batch import parse_header
+from ...proto.replication_pb2 import ReplicaPartitionData
+from ..log.partition_log import PartitionLog
+from .problems import ProblemKind, ReplicaProblems
+from .rules.follower import (
+    Action,
+    Explanation,
+    LeaderResponse,
+    LogStart,
+    Objection,
+    SetAsideFirst,
+    Standing,
+    StartOverAt,
+    StopFollowing,
+    TruncateTo,
+    guard_cut,
+    judge_log_start,
+)
+
+logger = logging.getLogger(__name__)
+
+_NOTHING: Final = range(0)
+
+
+class GuardWork(Protocol):
+    """The work that takes time; see `Conflicts`."""
+
+    def tell(self, guard: ReplicaGuard) -> None: ...
+
+    def set_aside(self, guard: ReplicaGuard) -> None: ...
+
+    def watch(self, guard: ReplicaGuard) -> None: ...
+
+
+class GuardHost(Protocol):
+    """The part of the broker that a guard needs."""
+
+    @property
+    def broker_id(self) -> BrokerId: ...
+
+    @property
+    def clock(self) -> Clock: ...
+
+    @property
+    def problems(self) -> ReplicaProblems: ...
+
+    @property
+    def conflicts(self) -> GuardWork: ...
+
+
+class GuardedReplica(Protocol):
+    """The part of a `Partition` that its guard reads."""
+
+    leader_id: BrokerId | None
+    leader_epoch: LeaderEpoch | None
+    closed: ErrorCode | None
+    in_isr: bool
+    electable: bool
+
+    @property
+    def host(self) -> GuardHost: ...
+
+    @property
+    def key(self) -> tuple[bytes, int]: ...
+
+    @property
+    def log(self) -> PartitionLog: ...
+
+    @property
+    def high_watermark(self) -> Offset: ...
+
+
+class ReplicaGuard:
+    """The state of one replica's guard."""
+
+    def __init__(self, replica: GuardedReplica) -> None:
+        self.replica: Final = replica
+        self.controllers_decide = True  # False: the metadata are too old to tell of unclean elections and conflicts
+        self.waits_for: StopFollowing | SetAsideFirst | None = None
+        self.keeps: LogStart | None = None  # why its log starts before the leader's
+        self.heard_log_start = Offset(0)  # the leader's while `keeps` is set, so that it is not sent over and over
+        self.leader_high_watermark = Offset(0)  # in the response that it objected to
+        self.diverging_offset: Offset | None = None  # from where on that response wanted its records deleted
+        self.has_matched = False  # in this leader epoch, the leader has found that the logs agree
+        self._is_disputed = False  # it has refused to delete records; that outlasts a leader epoch
+        self._leader_epoch = NONE_ID
+        self._matched_epoch = NONE_ID
+        self._unclean_epoch = NONE_ID
+        self._must_keep = False
+        self._has_told = False
+        self._set_aside = _NOTHING
+
+    @property
+    def is_in_conflict(self) -> bool:
+        """True if there is something to tell the controllers in this leader epoch."""
+        return self._has_told
+
+    @property
+    def may_be_last_copy(self) -> bool:
+        """True if the log may hold committed records that no leader has."""
+        is_unchecked = self._is_overruled or (self._must_keep and not self.has_matched)
+        return (self._is_disputed or is_unchecked) and self.replica.log.size_bytes > 0
+
+    @property
+    def _is_overruled(self) -> bool:
+        """An unclean election leaves nobody but its leader electable, so an electable replica has matched since."""
+        last_epoch = self.replica.log.epoch_cache.latest_epoch
+        known_epoch = max(self._matched_epoch, NONE_ID if last_epoch is None else last_epoch)
+        return known_epoch < self._unclean_epoch and not self.replica.electable
+
+    def take(self, image: PartitionImage) -> bool:
+        """Applies metadata, after the replica has. Returns True if a follower that was stopped is to ask again."""
+        broker_id = self.replica.host.broker_id
+        must_keep = image.must_keep_log(broker_id)
+        is_new = image.leader_epoch != self._leader_epoch
+        resumes = self.waits_for is not None and (is_new or (self._must_keep and not must_keep))
+        self._leader_epoch, self._unclean_epoch = image.leader_epoch, image.unclean_leader_epoch
+        self._must_keep = must_keep
+        if is_new or resumes:
+            self.has_matched = False
+            self._end_objection()
+        if image.leader == broker_id:
+            self._settle()
+        elif self.keeps is LogStart.UNEXPLAINED and self.replica.in_isr:
+            self._tell()
+        elif isinstance(self.waits_for, StopFollowing) and broker_id in image.conflicting_replicas:
+            self._report_stop(self.waits_for)
+        return resumes
+
+    def _settle(self) -> None:
+        self._matched_epoch = self._leader_epoch
+        self._is_disputed = False
+        self._set_aside = _NOTHING
+
+    def _end_objection(self) -> None:
+        if self.waits_for is not None or self.keeps is not None or self._has_told:
+            replica = self.replica
+            for kind in (ProblemKind.CONFLICT, ProblemKind.RECORDS_KEPT):
+                replica.host.problems.clear(*replica.log.topic_partition, kind)
+        self.waits_for = self.keeps = self.diverging_offset = None
+        self.heard_log_start = Offset(0)
+        self._has_told = False
+
+    # --- what the leader answers -----------------------------------------------------------------------------
+
+    def check_cut(
+        self, action: TruncateTo | StartOverAt, response: LeaderResponse, data: ReplicaPartitionData
+    ) -> Action:
+        """Returns `action` if it may be carried out now, and else why not."""
+        replica, log = self.replica, self.replica.log
+        standing = Standing(
+            high_watermark=replica.high_watermark,
+            now_ms=replica.host.clock.wall_ms(),
+            accepted_due_ms=log.start_mark.due_ms,
+            first_batch_offset=partial(first_batch_offset, log),
+            starts_over=not (replica.electable or log.is_whole_below(action.offset)),
+            is_overruled=self._is_overruled,
+            must_keep=self._must_keep,
+            was_disputed=self._is_disputed,
+            controllers_decide=self.controllers_decide,
+            set_aside=self._set_aside,
+        )
+        explanation = _explanation_of(data)
+        verdict = guard_cut(action, log, response, explanation, standing)
+        if isinstance(verdict, StopFollowing):
+            self._stop(verdict, response)
+        elif isinstance(verdict, SetAsideFirst):
+            self.waits_for = verdict
+            self._is_disputed = True
+            replica.host.conflicts.set_aside(self)
+        elif isinstance(action, StartOverAt) or standing.starts_over or action.offset == response.log_start_offset:
+            self._accept(explanation)
+        return verdict
+
+    def high_watermark_fell(self) -> None:
+        """Stores it at once. After a kill, the old one would make records that are copied next pass for committed."""
+        log = self.replica.log
+        try:
+            if log.checkpoint_now is not None:
+                log.checkpoint_now(log)
+        except OSError as error:  # the next round writes it
+            logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
+
+    def allows_log_start(self, response: LeaderResponse, data: ReplicaPartitionData) -> bool:
+        """Call this when the leader has found that the logs agree. True if this log may start where the leader's does.
+
+        While this returns False, the replica keeps its older records.
+        """
+        verdict = self._judge(data)
+        if verdict is not self.keeps or not self.has_matched:
+            self._end_objection()
+        self.has_matched = True
+        self._settle()
+        if verdict is LogStart.EXPLAINED:
+            return True
+        replica = self.replica
+        first, end = replica.log.log_start_offset, response.log_start_offset
+        self.heard_log_start, self.leader_high_watermark = end, response.high_watermark
+        if self.keeps is None:
+            logger.warning("log_start_refused partition=%s kept=%d..%d why=%s", replica, first, end, verdict.name)
+        self.keeps = verdict
+        replica.host.conflicts.watch(self)
+        if verdict is LogStart.NOT_DUE:
+            self._report(ProblemKind.RECORDS_KEPT, _NOT_DUE, first, end)
+        else:
+            self._is_disputed = True
+            self._report(ProblemKind.CONFLICT, _KEEPS, first, end)
+            if replica.in_isr:
+                self._tell()
+        return False
+
+    def explains_log_start(self, data: ReplicaPartitionData) -> bool:
+        """Like `allows_log_start`, for a follower whose disk is full, and whose log the leader has not looked at."""
+        return self._judge(data) is LogStart.EXPLAINED
+
+    def _judge(self, data: ReplicaPartitionData) -> LogStart:
+        log, explanation = self.replica.log, _explanation_of(data)
+        now_ms = self.replica.host.clock.wall_ms()
+        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.start_mark.due_ms)
+        if verdict is LogStart.EXPLAINED:
+            self._accept(explanation)
+        return verdict
+
+    def _accept(self, explanation: Explanation) -> None:
+        log = self.replica.log
+        if explanation.explained_to > log.start_mark.explained_to:
+            log.start_mark.due_ms = explanation.due_ms
+            log.start_mark.explain(explanation.explained_to, log.log_start_offset)
+
+    def _stop(self, stop: StopFollowing, response: LeaderResponse) -> None:
+        replica = self.replica
+        if not self._has_told:
+            logger.log(
+                logging.INFO if stop.objection is Objection.UNCOMPARED else logging.ERROR,
+                "replica_conflict partition=%s epoch=%s leader=%s kept=%d..%d why=%s",
+                replica,
+                replica.leader_epoch,
+                replica.leader_id,
+                stop.first_offset,
+                stop.end_offset,
+                stop.objection.name,
+            )
+        self.waits_for, self.leader_high_watermark = stop, response.high_watermark
+        self.diverging_offset = None if stop.objection is Objection.LOG_START else stop.first_offset
+        self._is_disputed = True
+        if stop.objection is not Objection.UNCOMPARED:  # that is only a question so far
+            self._report_stop(stop)
+        if stop.objection is Objection.LOG_START:
+            replica.host.conflicts.watch(self)
+        self._tell()
+
+    def _tell(self) -> None:
+        if not self._has_told and self.controllers_decide:
+            self.replica.host.conflicts.tell(self)
+        self._has_told = True
+
+    def _report_stop(self, stop: StopFollowing) -> None:
+        message = _LOG_START if stop.objection is Objection.LOG_START else _DIVERGED
+        self._report(ProblemKind.CONFLICT, message, stop.first_offset, stop.end_offset)
+
+    def _report(self, kind: ProblemKind.ValueType, message: str, first: int, end: int) -> None:
+        replica = self.replica
+        topic, number = replica.log.topic_partition
+        text = message.format(first=first, last=end - 1, end=end, leader=replica.leader_id, topic=topic, n=number)
+        replica.host.problems.report(topic, number, kind, text, first_offset=first, end_offset=end)
+
+    # --- what `Conflicts` calls ------------------------------------------------------------------------------
+
+    def look_again(self) -> bool:
+        """Has the leader's log start judged again. False if this replica no longer objects to it."""
+        stop = self.waits_for
+        if isinstance(stop, StopFollowing) and stop.objection is Objection.LOG_START:
+            self.waits_for = None  # its position cannot count for the ISR, so asking does no harm
+            return True
+        self.heard_log_start = Offset(0)
+        return self.keeps is not None
+
+    def was_set_aside(self, wanted: SetAsideFirst) -> None:
+        """The copy is on disk; the replica asks its leader again."""
+        replica, first = self.replica, wanted.first_offset
+        if wanted.is_overruled and first < replica.high_watermark:
+            logger.warning(
+                "committed_records_set_aside partition=%s from=%d to=%d", replica, first, replica.high_watermark
+            )
+        self._set_aside = range(first, wanted.end_offset)
+        replica.host.problems.clear(*replica.log.topic_partition, ProblemKind.CONFLICT)
+        self.waits_for = None
+
+
+def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
+    """The first offset from `offset` on that is not in a gap which compaction has left."""
+    if not log.offset_gaps.allowed or not log.log_start_offset <= offset < log.log_end_offset:
+        return offset
+    try:
+        batch = log.view(offset, max_bytes=1, end_offset=log.log_end_offset)
+    except KafkaStorageError:
+        return offset
+    return Offset(max(offset, parse_header(batch).base_offset)) if batch else offset
+
+
+def _explanation_of(data: ReplicaPartitionData) -> Explanation:
+    """A leader of an older version explains nothing, and is believed, as it was by followers of its own version."""
+    explained_to = data.explained_to if data.HasField("explained_to") else data.log_start_offset
+    return Explanation(Offset(explained_to), data.due_ms, Offset(data.gap_end_offset))
+
+
+_ELECT: Final = "klamm partitions elect-leaders {topic}:{n} --election-type unclean --leader BROKER"
+_DIVERGED: Final = (
+    "It has stopped following, because its leader, broker {leader}, lacks its records {first} to {last}, of which some "
+    "are or may be committed. The controllers elect the better log if that loses nothing. If this lasts, choose the "
+    "log that shall go on; the other one's records are set aside: " + _ELECT
+)
+_LOG_START: Final = (
+    "It has stopped following, because its leader, broker {leader}, lacks its records {first} to {last}, and neither "
+    "retention nor DeleteRecords has deleted them. The controllers elect the better log if that loses nothing. If this "
+    "lasts, choose the log that shall go on; the other one's records are set aside: " + _ELECT
+)
+_KEEPS: Final = (
+    "It keeps the records {first} to {last}. Its leader, broker {leader}, lacks them, though neither retention nor "
+    "DeleteRecords has deleted them. It takes over as soon as it is in sync. To give the records up instead, delete "
+    "those before offset {end} with DeleteRecords."
+)
+_NOT_DUE: Final = (
+    "It keeps the records {first} to {last}. A leader has deleted them for their age, at a time that is still to come "
+    "by this broker's clock. Check the clocks. If the leader's was wrong, make this broker the leader to serve the "
+    "records again."
+)

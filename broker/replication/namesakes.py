@@ -1,0 +1,59 @@
+"""Logs that have the name of a replica and another topic id (rules 24 and 36).
+
+Most are of a topic that was deleted and created again while this broker was down, and are set aside. But if the epochs
+say that a log is the replica's own, an empty one takes its place only when that can no longer be elected.
+"""
+
+from __future__ import annotations
+
+from ...cluster.delta import LocalPartition
+from ...cluster.features import LOGS_COMPARED_LEVEL
+from ...cluster.image import MetadataImage
+from ...proto.errors import KafkaStorageError
+from ...proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
+from ..log.checkpoints import PARTITION_METADATA, encode_uuid
+from ..log.folder.manager import LogManager
+from .problems import ProblemKind, ReplicaProblems
+from .rules.follower import is_earlier_topic
+
+
+def has_wrong_topic_id(logs: LogManager, key: TopicIdPartition, image: MetadataImage, broker_id: BrokerId) -> bool:
+    """True if this log seems to be that of a replica of this broker, although it has another topic id."""
+    log = logs.logs[key]
+    topic = image.topics.get(log.topic_partition.topic)
+    if topic is None or topic.topic_id == key.topic_id or image.metadata_version < LOGS_COMPARED_LEVEL:
+        return False
+    found = image.partition(topic.topic_id, key.partition)
+    return (
+        found is not None
+        and broker_id in found.replicas
+        and log.size_bytes > 0
+        and not logs.is_being_deleted(key)
+        and not is_earlier_topic(log.epoch_cache.latest_epoch, found.first_leader_epoch)
+    )
+
+
+def check_namesake(
+    logs: LogManager, local: LocalPartition, image: MetadataImage, broker_id: BrokerId, problems: ReplicaProblems
+) -> bool:
+    """Call this before the log of a replica is created. Returns True if that will set a namesake aside.
+
+    :raises KafkaStorageError: the replica must wait; the problem was reported.
+    """
+    partition, name = local.partition, TopicPartition(local.topic.name, local.partition.partition)
+    key = logs.logs.key_of(name)
+    if key is None or key == local.topic_id_partition:
+        return False
+    may_lead = partition.leader is None or broker_id in (*partition.isr, *partition.eligible_leader_replicas)
+    if may_lead and has_wrong_topic_id(logs, key, image, broker_id):
+        path = f"{logs.logs[key].directory}/{PARTITION_METADATA}"
+        problems.report(
+            *name,
+            ProblemKind.CONFLICT,
+            f"The topic id in {path} is not that of the topic. The replica waits until another one leads, and then "
+            "copies the log again. If there is none, stop the broker. Then either move the folder away, or, if the "
+            f"records are this topic's, write the id {encode_uuid(partition.topic_id)} into that file.",
+        )
+        raise KafkaStorageError(f"{name}: the topic id in {path} is not that of the topic")
+    problems.clear(*name, ProblemKind.CONFLICT)
+    return True

@@ -1,0 +1,120 @@
+"""The log start is on disk before the segments below it go, together with its reason."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import count
+from random import Random
+
+import pytest
+from harness.fake_file_system import FakeFileSystem, Killed
+from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
+from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.start_mark import StartMark
+from klamm.proto.errors import KafkaStorageError
+from klamm.proto.identifiers import Offset
+
+EXPIRING = replace(SMALL, retention_ms=1)
+
+
+def filled(disk: FakeFileSystem) -> PartitionLog:
+    """Twenty records in five segments, all of them too old."""
+    log = new_log(disk, EXPIRING)
+    for _ in range(20):
+        append(log, b"v" * 20)
+    assert [segment.base_offset for segment in log.segments] == [0, 4, 8, 12, 16]
+    log._flusher.flush_now(log.log_end_offset)
+    return log
+
+
+def retain(log: PartitionLog) -> object:
+    return log.delete_old_segments(NOW_MS, Offset(12))
+
+
+def start_over(log: PartitionLog) -> None:
+    log.truncate_fully_and_start_at(Offset(50))
+
+
+@pytest.mark.parametrize("delete", [retain, start_over])
+def test_rule_36_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
+    delete: Callable[[PartitionLog], object],
+) -> None:
+    for changes in count():
+        disk = FakeFileSystem()
+        log = filled(disk)
+        disk.changes_until_kill = changes
+        try:
+            delete(log)
+        except Killed:
+            disk.power_cut(Random(changes))
+        else:
+            break
+        names = disk.list_folder(DIRECTORY)
+        first = min((int(name[:20]) for name in names if name.endswith(".log")), default=None)
+        assert first is None or StartMark(disk, DIRECTORY).load(names, Offset(0), first) == first
+    assert changes > 3
+
+
+def test_rule_36_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() -> None:
+    disk = FakeFileSystem()
+    assert retain(filled(disk)) == 3
+    disk.crash()
+    log = reopened(disk, log_start_offset=None)
+    assert (log.log_start_offset, log.start_mark.explained_to, log.start_mark.due_ms) == (12, 12, NOW_MS)
+
+
+def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
+    log = filled(FakeFileSystem())
+    retain(log)
+    log.update_config(replace(SMALL, retention_ms=None, retention_bytes=1))
+    assert log.delete_old_segments(NOW_MS, log.log_end_offset) == 1
+    assert (log.start_mark.explained_to, log.start_mark.due_ms) == (16, 0)
+
+
+def test_a_checkpoint_explains_a_start_that_deleted_no_segment() -> None:
+    disk = FakeFileSystem()
+    filled(disk).close()
+    assert reopened(disk, clean=True, log_start_offset=2).start_mark.explained_to == 2
+
+
+def test_rule_36_a_start_that_nothing_explains_is_not_explained_by_the_next_checkpoint() -> None:
+    disk = FakeFileSystem()
+    start_over(filled(disk))
+    disk.crash()
+    log = reopened(disk, log_start_offset=50)
+    assert (log.log_start_offset, log.start_mark.explained_to) == (50, 0)
+    assert not log.advance_log_start_to(Offset(50))  # as DeleteRecords does
+    disk.crash()
+    assert reopened(disk, log_start_offset=50).start_mark.explained_to == 50
+
+
+def test_a_log_that_begins_anew_at_a_lower_offset_takes_its_mark_back() -> None:
+    disk = FakeFileSystem()
+    log = filled(disk)
+    retain(log)
+    log.truncate_fully_and_start_at(Offset(0))
+    assert not [name for name in disk.list_folder(DIRECTORY) if name.endswith(".start")]
+
+
+def test_nothing_is_deleted_if_the_mark_fails_unless_only_the_deletion_can_make_space() -> None:
+    disk = FakeFileSystem()
+    log = filled(disk)
+    disk.fail_next("open", path_end=".start")
+    with pytest.raises(KafkaStorageError):
+        retain(log)
+    assert log.segment_count == 5
+    disk.fail_next("open", errno.ENOSPC, path_end=".start")
+    assert retain(log) == 3
+
+
+def test_rule_36_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
+    log = filled(FakeFileSystem())
+    log.applies_retention = False
+    assert log.delete_old_segments(NOW_MS, log.log_end_offset) == 0
+    log.advance_log_start_to(Offset(9))
+    assert (log.delete_old_segments(NOW_MS, log.log_end_offset), log.log_start_offset) == (2, 9)
+    log.advance_log_start_to(Offset(20))
+    assert (log.delete_old_segments(NOW_MS, log.log_end_offset), log.size_bytes) == (3, 0)
+    assert log.delete_old_segments(NOW_MS, log.log_end_offset) == 0
