@@ -36,6 +36,7 @@ from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
 from ..proto import broker_pb2_grpc, replication_pb2_grpc, transactions_pb2_grpc
 from ..proto.command_pb2 import Command, CommandResponse
+from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
 from ..proto.transport.cancellation import end_tasks
@@ -53,9 +54,10 @@ from .log.folder.config import LogManagerConfig
 from .log.folder.manager import LogManager, OnProgress
 from .membership.client import ControllerClient
 from .membership.config_description import ConfigDescriber
-from .membership.cut_off import CutOffWatch
+from .membership.cut_off import CutOffWatch, probe_broker
 from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerLifecycle, BrokerState
 from .membership.metadata_follower import MetadataFollower
+from .membership.peer_watch import PeerWatch
 from .membership.producer_ids import ProducerIds
 from .membership.registration import Registration
 from .membership.stall_watch import StallWatch
@@ -199,6 +201,7 @@ class BrokerServer:
             config.node_id, lambda: self._lifecycle.silent_s, lambda: self._metadata.image, config.network
         )
         self._watching.append(asyncio.create_task(self._cut_off.run(), name="cut-off-watch"))
+        self._watching.append(asyncio.create_task(self._peers.run(), name="peer-watch"))
         if connections.is_needed:
             self._watching.append(
                 asyncio.create_task(connections.run(config.listen.host, port), name="connection-watch")
@@ -373,6 +376,7 @@ class BrokerServer:
             on_fatal=self._fail,
             disk=lambda: self._log_manager.disk.gauge.report(config.node_id),
             problems=lambda: self._replica_manager.partitions.problems.summary(),
+            fill_heartbeat=self._fill_heartbeat,
         )
         self._stall_watch = StallWatch(
             config.node_id,
@@ -382,7 +386,7 @@ class BrokerServer:
             config.network,
             grace_ms=config.stall_grace_ms,
         )
-        self._log_manager.disk.on_change = self._lifecycle.disk_changed
+        self._log_manager.disk.on_change = self._lifecycle.send_heartbeat
         self._transactions = TransactionSubsystem(
             config.node_id, lambda: self._metadata.image, self._clock, config.network
         )
@@ -404,6 +408,7 @@ class BrokerServer:
             verifier=self._transactions.verifier,
             transport=GrpcReplicaTransport(config.network),
         )
+        self._prepare_elections()
         self._metadata = MetadataFollower(
             self._controller,
             self._on_metadata,
@@ -433,6 +438,18 @@ class BrokerServer:
             on_fatal=self._fail,
         )
         self._register_services(commands, producer_ids)
+
+    def _prepare_elections(self) -> None:
+        partitions = self._replica_manager.partitions
+        partitions.leaderless.on_unsent = self._lifecycle.send_heartbeat
+        probe = partial(probe_broker, network=self._config.network)
+        self._peers = PeerWatch(
+            self._config.node_id, lambda: self._metadata.image, partitions.unconnected_leaders, probe
+        )
+
+    def _fill_heartbeat(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
+        self._replica_manager.partitions.leaderless.fill(heartbeat, is_first)
+        self._peers.fill(heartbeat)
 
     def _is_connected(self, connection_id: int) -> bool:
         return self._kafka is not None and self._kafka.is_connected(connection_id)

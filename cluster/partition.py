@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from ..proto import metadata_pb2
 from ..proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicIdPartition
@@ -29,6 +29,24 @@ FIRST_LEADER_EPOCH: Final = LeaderEpoch(0)
 NO_LEADER_EPOCH: Final = LeaderEpoch(NONE_ID)
 """Below every leader epoch."""
 _RECOVERY_STATES: Final = {int(state): state for state in LeaderRecoveryState}
+
+
+class ElectionEvidence(NamedTuple):
+    """What the controllers remember for the next election that compares logs (rule 37)."""
+
+    last_known_elr: tuple[BrokerId, ...] = ()
+    """They would be in the ELR if they could vouch for their logs (KIP-966). Empty whenever the ISR is large enough."""
+    eligible_since_offset: int = 0
+    """A member of the ELR whose broker epoch is below this metadata offset has not restarted since it left the ISR."""
+    uncommitted_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
+    """It began with a comparison, and the ISR has been too small ever since: no record from it on is committed."""
+    is_deposed: bool = False
+    """The last leader was deposed, and only a comparison elects the next one."""
+    is_unvouched: bool = False
+    """No replica was presumed whole when the `uncompared_replicas` were passed over."""
+
+
+NO_EVIDENCE: Final = ElectionEvidence()
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +78,7 @@ class PartitionImage:
     conflicting_replicas: tuple[BrokerId, ...] = ()
     """They hold committed records that the leader lacks, and no election can mend that without a loss. They do not
     follow until an unclean election has chosen a side."""
+    evidence: ElectionEvidence = NO_EVIDENCE
 
     @property
     def topic_id_partition(self) -> TopicIdPartition:
@@ -85,6 +104,15 @@ class PartitionImage:
     def recovering(self) -> bool:
         """True after an unclean election, until the leader reports that it has recovered."""
         return self.leader_recovery_state is LeaderRecoveryState.RECOVERING
+
+    @property
+    def last_holders(self) -> tuple[BrokerId, ...]:
+        """The replicas that the next leader's log depends on: the ISR and the ELR, or else the last known ELR."""
+        return (*self.isr, *self.eligible_leader_replicas) or self.evidence.last_known_elr
+
+    def is_holder(self, replica: BrokerId) -> bool:
+        """True if this replica had every committed record when it left the ISR, and has the same disk."""
+        return replica in self.eligible_leader_replicas or replica in self.evidence.last_known_elr
 
     def must_keep_log(self, replica: BrokerId) -> bool:
         """True if this follower must not truncate any record, not even above its high watermark.
@@ -125,6 +153,7 @@ class PartitionImage:
             ),
             uncompared_replicas=broker_ids(record.uncompared_replicas),
             conflicting_replicas=broker_ids(record.conflicting_replicas),
+            evidence=_evidence_of(record.evidence) if record.HasField("evidence") else NO_EVIDENCE,
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
@@ -159,6 +188,13 @@ class PartitionImage:
             partition.uncompared_replicas.extend(self.uncompared_replicas)
         if self.conflicting_replicas:
             partition.conflicting_replicas.extend(self.conflicting_replicas)
+        if self.evidence != NO_EVIDENCE:
+            evidence = partition.evidence
+            evidence.last_known_elr.extend(self.evidence.last_known_elr)
+            evidence.eligible_since_offset = self.evidence.eligible_since_offset
+            evidence.uncommitted_leader_epoch = self.evidence.uncommitted_leader_epoch
+            evidence.deposed = self.evidence.is_deposed
+            evidence.unvouched = self.evidence.is_unvouched
         return record
 
     def check(self) -> None:
@@ -198,6 +234,16 @@ class PartitionImage:
             raise InvariantError(f"partition epoch did not grow by 1 from {previous.partition_epoch}: {self}")
         if self.leader_epoch < previous.leader_epoch + (self.leader != previous.leader):
             raise InvariantError(f"leader epoch did not grow with the leader from {previous}: {self}")
+
+
+def _evidence_of(message: metadata_pb2.ElectionEvidence) -> ElectionEvidence:
+    return ElectionEvidence(
+        broker_ids(message.last_known_elr),
+        message.eligible_since_offset,
+        LeaderEpoch(message.uncommitted_leader_epoch),
+        message.deposed,
+        message.unvouched,
+    )
 
 
 def broker_ids(numbers: Sequence[int]) -> tuple[BrokerId, ...]:

@@ -28,7 +28,14 @@ from ..cluster.security.audit_trail import AuditTrail
 from ..cluster.security.authorization import Authorization
 from ..cluster.security.command_rights import missing_right
 from ..cluster.security.scram_credential import ScramCredential
-from ..proto.command_pb2 import BecomeControllerCommand, Command, CommandResponse
+from ..proto.command_pb2 import (
+    ELECTION_UNCLEAN,
+    BecomeControllerCommand,
+    Command,
+    CommandResponse,
+    ElectByLogsCommand,
+    ElectLeadersCommand,
+)
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from .decisions import decision_version
@@ -52,7 +59,9 @@ _COMMITS_TIMED: Final = 100
 VOTER_CHANGES: Final = frozenset({"add_controller", "remove_controller"})
 """These change the quorum itself. They are no commands of the metadata log."""
 
-INTERNAL_COMMANDS: Final = frozenset({"become_controller", "fence_brokers", "unfence_broker"})
+INTERNAL_COMMANDS: Final = frozenset(
+    {"become_controller", "fence_brokers", "unfence_broker", "elect_by_logs", "depose_leaders"}
+)
 """Only a controller itself may propose these."""
 
 
@@ -102,6 +111,7 @@ class ActiveController:
         authorization: Authorization | None = None,
         first_users: Callable[[], Iterable[ScramCredential]] = tuple,
         problems: Problems | None = None,
+        best_logs: Callable[[ElectLeadersCommand], ElectByLogsCommand] = lambda _: ElectByLogsCommand(),
     ) -> None:
         """`first_users` can log in from the start, if this is the first active controller of a new cluster."""
         self._node_id = node_id
@@ -114,6 +124,7 @@ class ActiveController:
         self._on_resigned = on_resigned
         self._authorization = authorization or Authorization()
         self._first_users = first_users
+        self._best_logs = best_logs
         self.problems: Final = problems or Problems(clock, controller_id=node_id)
         """What this controller sees itself, active or not. DescribeQuorum returns it."""
         self._trail = AuditTrail()
@@ -261,6 +272,11 @@ class ActiveController:
         elif kind == "register_broker":
             register = command.register_broker
             register.previous_incarnation_alive = self._is_broker_alive(BrokerId(register.broker_id))
+        elif kind == "elect_leaders":
+            asked = command.elect_leaders
+            asked.ClearField("best_logs")
+            if asked.election_type == ELECTION_UNCLEAN and command.decision_version >= decision_version.LOGS_COMPARED:
+                asked.best_logs.CopyFrom(self._best_logs(asked))
         elif kind == "alter_partition_reassignments":
             command.alter_partition_reassignments.keeps_last_copies = True
         elif kind == "alter_scram_credentials":

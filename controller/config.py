@@ -34,6 +34,7 @@ from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
 from ..proto.transport.node_identity import NodeRole
 from ..proto.transport.node_network import NodeNetwork
+from .elections.leaderless import GRACE_MS, TIMEOUT_MS
 from .metadata_log import TAIL_RECORDS_MAX
 from .raft.contract import RaftConfig
 
@@ -178,6 +179,20 @@ class ControllerConfig:
         parse_int(minimum=1_000),
         "How far a node's clock may be from those of most nodes. Beyond that, the status warns, and the broker deletes "
         "nothing by time.",
+    )
+    recovery_grace_ms: int = setting(
+        "unclean.recovery.grace.ms",
+        GRACE_MS,
+        parse_int(minimum=0, maximum=3_600_000),
+        "If a partition has no leader and an eligible replica has restarted, how long its election waits for the other "
+        "replicas, so that their logs can be compared. Twice as long for a broker that is starting.",
+    )
+    recovery_timeout_ms: int = setting(
+        "unclean.recovery.timeout.ms",
+        TIMEOUT_MS,
+        parse_int(minimum=0),
+        "If no replica of a partition is known to be whole, as after a power failure, how long its election waits for "
+        "replicas that are missing. Then the best log among the others leads.",
     )
     raft: RaftConfig = section(QuorumConfig)
     metadata_tail_records_max: int = setting(

@@ -49,7 +49,8 @@ def imbalanced(
 ) -> list[TopicPartition]:
     """Returns up to `limit` partitions that their preferred leader could lead but does not. Pure.
 
-    Brokers in `full` get no leadership back, because their disks are full. Nor do those in maintenance.
+    Brokers in `full` get no leadership back, because their disks are full or other brokers cannot reach them.
+    Nor do those in maintenance.
     """
     found = (
         TopicPartition(topic.name, partition.partition)

@@ -26,6 +26,7 @@ from .active_controller import ActiveController, TopicDefaults
 from .config import ControllerConfig
 from .crash_probe import refuses_connections
 from .decisions import decision_version
+from .elections.unclean_recovery import UncleanRecovery
 from .first_start import check_is_new
 from .first_users import encode_users, read_users
 from .hand_over import leave_during_maintenance
@@ -117,7 +118,11 @@ class ControllerServer:
             file_system=file_system or DiskFiles(self._spare),
             decision_version=decision_version.CURRENT,
         )
+        self._recovery = UncleanRecovery(
+            self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
+        )
         self._sessions = SessionDriver(
+            recovery=self._recovery,
             clock=clock,
             machine=self._machine,
             session_timeout_ms=config.session_timeout_ms,
@@ -136,6 +141,7 @@ class ControllerServer:
             authorization=config.authorization,
             first_users=lambda: self._first_users,
             is_broker_alive=self._sessions.is_alive,
+            best_logs=self._recovery.best_logs,
             on_active=lambda: self._sessions.became_active(self._controller),
             on_resigned=self._sessions.resigned,
             problems=self._problems,
@@ -213,7 +219,9 @@ class ControllerServer:
         await self._server.start()
         if self._config.auto_leader_rebalance:
             balance = keep_balanced(
-                self._controller, self._config.leader_imbalance_check_s, lambda: self._sessions.full_brokers
+                self._controller,
+                self._config.leader_imbalance_check_s,
+                lambda: self._sessions.full_brokers | self._recovery.unreachable_brokers,
             )
             self._keep_running(balance, "leader-balance")
         if self._with_broker:

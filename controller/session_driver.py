@@ -3,6 +3,8 @@
 The rules are in sessions.py, which is pure; this module has the streams and the clock. Responses are not queued: a
 stream holds only the latest one. If something changes that a broker should know (it is unfenced, or it may shut down),
 that is sent to it at once, without waiting for its next heartbeat.
+
+The same events drive the elections that depend on what heartbeats say (elections/).
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
 from ..proto.transport.cancellation import end_tasks
+from .elections.unclean_recovery import UncleanRecovery
 from .node_clocks import NodeClocks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
@@ -88,6 +91,7 @@ class SessionDriver:
         *,
         clock: Clock,
         machine: MetadataStateMachine,
+        recovery: UncleanRecovery,
         session_timeout_ms: int,
         crash_grace_ms: int,
         is_port_closed: Callable[[Endpoint], Awaitable[bool]],
@@ -100,6 +104,7 @@ class SessionDriver:
         self._clocks = clocks
         self._clock = clock
         self._machine = machine
+        self._recovery = recovery
         self._session_timeout_ms = session_timeout_ms
         self._sessions = BrokerSessions(session_timeout_ms=session_timeout_ms, crash_grace_ms=crash_grace_ms)
         self._crash_grace_ms = crash_grace_ms
@@ -117,12 +122,14 @@ class SessionDriver:
         """This controller became active: the sessions begin, with a full timeout for every broker."""
         self._proposer = proposer
         self._sessions.became_active(self._machine.image, self._clock.monotonic_ms())
+        self._recovery.image_changed(self._machine.image)
         self._tick()
 
     def resigned(self) -> None:
         """This controller is no longer active: all streams end, so that brokers look for the next active one."""
         self._proposer = None
         self._sessions.resigned()
+        self._recovery.resigned()
         if self._clocks is not None:
             self._clocks.resigned()
         self._current.clear()
@@ -143,6 +150,7 @@ class SessionDriver:
         if self._proposer is None:
             return
         self._sessions.image_changed(self._machine.image, self._clock.monotonic_ms())
+        self._recovery.image_changed(self._machine.image)
         self._act()
 
     def is_alive(self, broker_id: BrokerId) -> bool:
@@ -238,6 +246,7 @@ class SessionDriver:
             stream.end()
             return
         stream.heartbeat = heartbeat
+        self._recovery.heartbeat(heartbeat)
         if heartbeat.HasField("problems"):
             stream.problems = heartbeat.problems
         self._current[broker_id] = stream
@@ -253,6 +262,8 @@ class SessionDriver:
             return
         for proposal in self._sessions.tick(self._clock.monotonic_ms()):
             self._begin(self._propose(self._proposer, proposal), "session-proposal")
+        if (election := self._recovery.next_command(self._clock.monotonic_ms(), self.is_alive)) is not None:
+            self._begin(self._elect(self._proposer, election), "election-proposal")
         for broker_id, stream in self._current.items():
             if stream.heartbeat is None:
                 continue
@@ -283,6 +294,18 @@ class SessionDriver:
             )
             self._sessions.proposal_failed(proposal.broker_id, self._clock.monotonic_ms())
             self._act_after(FAILED_PROPOSAL_RETRY_MS + 1)
+
+    async def _elect(self, proposer: Proposer, command: Command) -> None:
+        command.request_id = uuid.uuid4().bytes
+        response = await proposer.propose(command)
+        logger.info(
+            "leaders_by_logs command=%s partitions=%d error=%s",
+            command.WhichOneof("command"),
+            len(command.elect_by_logs.partitions) + len(command.depose_leaders.partitions),
+            ErrorCode.of(response.error_code).name,
+        )
+        self._recovery.command_ended(self._clock.monotonic_ms())
+        self._act()
 
     def _on_wire(self, response: HeartbeatResult) -> BrokerHeartbeatResponse:
         return BrokerHeartbeatResponse(

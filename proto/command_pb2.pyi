@@ -96,6 +96,8 @@ class Command(_message.Message):
     ADD_CONTROLLER_FIELD_NUMBER: _builtins.int
     REMOVE_CONTROLLER_FIELD_NUMBER: _builtins.int
     REPLICA_CONFLICT_FIELD_NUMBER: _builtins.int
+    ELECT_BY_LOGS_FIELD_NUMBER: _builtins.int
+    DEPOSE_LEADERS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes, chosen by who asks; the same id is carried out once"""
     time_ms: _builtins.int
@@ -165,6 +167,10 @@ class Command(_message.Message):
     def remove_controller(self) -> Global___RemoveControllerCommand: ...
     @_builtins.property
     def replica_conflict(self) -> Global___ReplicaConflictCommand: ...
+    @_builtins.property
+    def elect_by_logs(self) -> Global___ElectByLogsCommand: ...
+    @_builtins.property
+    def depose_leaders(self) -> Global___DeposeLeadersCommand: ...
     def __init__(
         self,
         *,
@@ -201,12 +207,14 @@ class Command(_message.Message):
         add_controller: Global___AddControllerCommand | None = ...,
         remove_controller: Global___RemoveControllerCommand | None = ...,
         replica_conflict: Global___ReplicaConflictCommand | None = ...,
+        elect_by_logs: Global___ElectByLogsCommand | None = ...,
+        depose_leaders: Global___DeposeLeadersCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -410,6 +418,130 @@ class UnfenceBrokerCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UnfenceBrokerCommand: _TypeAlias = UnfenceBrokerCommand  # noqa: Y015
+
+@_typing.final
+class LogElection(_message.Message):
+    """The result of comparing the logs of a partition without a leader (KIP-966)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    PARTITION_EPOCH_FIELD_NUMBER: _builtins.int
+    ISR_FIELD_NUMBER: _builtins.int
+    UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
+    CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
+    VOUCHED_FIELD_NUMBER: _builtins.int
+    UNCLEAN_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    partition_epoch: _builtins.int
+    """another one makes this void"""
+    vouched: _builtins.bool
+    """a replica that is presumed whole was among those compared"""
+    unclean: _builtins.bool
+    """committed records may be lost: only if somebody has asked for that"""
+    @_builtins.property
+    def isr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the replicas that have the best log; the first one leads"""
+
+    @_builtins.property
+    def uncompared_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def conflicting_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        partition_epoch: _builtins.int = ...,
+        isr: _abc.Iterable[_builtins.int] | None = ...,
+        uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        vouched: _builtins.bool = ...,
+        unclean: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "isr", b"isr", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id", "unclean", b"unclean", "uncompared_replicas", b"uncompared_replicas", "vouched", b"vouched"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LogElection: _TypeAlias = LogElection  # noqa: Y015
+
+@_typing.final
+class ElectByLogsCommand(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    BROKERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogElection]: ...
+    @_builtins.property
+    def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerState]:
+        """a broker that has registered again since has another log, for all we know"""
+
+    def __init__(
+        self,
+        *,
+        partitions: _abc.Iterable[Global___LogElection] | None = ...,
+        brokers: _abc.Iterable[Global___BrokerState] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ElectByLogsCommand: _TypeAlias = ElectByLogsCommand  # noqa: Y015
+
+@_typing.final
+class DeposedLeader(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    PARTITION_EPOCH_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    partition_epoch: _builtins.int
+    """another one makes this void"""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        partition_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeposedLeader: _TypeAlias = DeposedLeader  # noqa: Y015
+
+@_typing.final
+class DeposeLeadersCommand(_message.Message):
+    """The followers cannot reach these leaders. The partitions have none until their logs are compared."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DeposedLeader]: ...
+    def __init__(
+        self,
+        *,
+        partitions: _abc.Iterable[Global___DeposedLeader] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeposeLeadersCommand: _TypeAlias = DeposeLeadersCommand  # noqa: Y015
 
 @_typing.final
 class RegisterBrokerCommand(_message.Message):
@@ -916,7 +1048,7 @@ Global___ConflictingReplica: _TypeAlias = ConflictingReplica  # noqa: Y015
 class ReplicaConflictCommand(_message.Message):
     """The sender has stopped following, because it would have to delete records that are, or may be, committed. The answer
     is in the metadata: a new leader epoch, or the sender in `conflicting_replicas`, or no longer in `uncompared_replicas`.
-    So it is sent once for each leader epoch. Only from metadata.version 28 on.
+    So it is sent once each time that the follower stops. Only from metadata.version 28 on.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1589,22 +1721,34 @@ class ElectLeadersCommand(_message.Message):
     ELECTION_TYPE_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ALL_PARTITIONS_FIELD_NUMBER: _builtins.int
+    LEADER_FIELD_NUMBER: _builtins.int
+    BEST_LOGS_FIELD_NUMBER: _builtins.int
     election_type: Global___ElectionType.ValueType
     all_partitions: _builtins.bool
+    leader: _builtins.int
+    """For an unclean election of named partitions: this broker shall lead, also in place of a leader, and its log counts."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicPartitionReference]: ...
+    @_builtins.property
+    def best_logs(self) -> Global___ElectByLogsCommand:
+        """set by the active controller, for an unclean election"""
+
     def __init__(
         self,
         *,
         election_type: Global___ElectionType.ValueType = ...,
         partitions: _abc.Iterable[Global___TopicPartitionReference] | None = ...,
         all_partitions: _builtins.bool = ...,
+        leader: _builtins.int | None = ...,
+        best_logs: Global___ElectByLogsCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_leader", b"_leader", "best_logs", b"best_logs", "leader", b"leader"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_partitions", b"all_partitions", "election_type", b"election_type", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader", b"_leader", "all_partitions", b"all_partitions", "best_logs", b"best_logs", "election_type", b"election_type", "leader", b"leader", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__leader: _TypeAlias = _typing.Literal["leader"]  # noqa: Y015
+    _WhichOneofArgType__leader: _TypeAlias = _typing.Literal["_leader", b"_leader"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__leader) -> _WhichOneofReturnType__leader | None: ...
 
 Global___ElectLeadersCommand: _TypeAlias = ElectLeadersCommand  # noqa: Y015
 

@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from klamm.proto import clock_pb2 as _clock_pb2
+from klamm.proto import command_pb2 as _command_pb2
 from klamm.proto import problems_pb2 as _problems_pb2
 import builtins as _builtins
 import sys
@@ -54,6 +55,9 @@ class BrokerHeartbeat(_message.Message):
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
     WANT_SHUTDOWN_FIELD_NUMBER: _builtins.int
     WANT_FENCE_FIELD_NUMBER: _builtins.int
+    LEADERLESS_LOGS_FIELD_NUMBER: _builtins.int
+    REACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
+    UNREACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
@@ -66,6 +70,16 @@ class BrokerHeartbeat(_message.Message):
     def problems(self) -> _problems_pb2.ProblemReport:
         """in the first heartbeat of a stream, and then only if they have changed"""
 
+    @_builtins.property
+    def leaderless_logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___LeaderlessLog]:
+        """Each is sent once on a stream for each leader epoch, and again if it changes."""
+
+    @_builtins.property
+    def reachable_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The results of its latest probes. It probes only while it cannot reach a leader."""
+
+    @_builtins.property
+    def unreachable_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def disk(self) -> Global___BrokerDisk:
         """absent: not known"""
@@ -81,16 +95,54 @@ class BrokerHeartbeat(_message.Message):
         metadata_end_offset: _builtins.int = ...,
         want_shutdown: _builtins.bool = ...,
         want_fence: _builtins.bool = ...,
+        leaderless_logs: _abc.Iterable[Global___LeaderlessLog] | None = ...,
+        reachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
+        unreachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
         disk: Global___BrokerDisk | None = ...,
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerHeartbeat: _TypeAlias = BrokerHeartbeat  # noqa: Y015
+
+@_typing.final
+class LeaderlessLog(_message.Message):
+    """The broker's replica of a partition that has no leader (KIP-966)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    LOG_FIELD_NUMBER: _builtins.int
+    FAILED_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    leader_epoch: _builtins.int
+    failed: _builtins.bool
+    """the log cannot be written to, or could not be created"""
+    @_builtins.property
+    def log(self) -> _command_pb2.ReplicaLog: ...
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+        log: _command_pb2.ReplicaLog | None = ...,
+        failed: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["log", b"log"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failed", b"failed", "leader_epoch", b"leader_epoch", "log", b"log", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LeaderlessLog: _TypeAlias = LeaderlessLog  # noqa: Y015
 
 @_typing.final
 class ReportStallRequest(_message.Message):

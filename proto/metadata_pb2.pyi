@@ -252,6 +252,7 @@ class PartitionRecord(_message.Message):
     UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
+    EVIDENCE_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader: _builtins.int
@@ -295,6 +296,8 @@ class PartitionRecord(_message.Message):
     def uncompared_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def conflicting_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def evidence(self) -> Global___ElectionEvidence: ...
     def __init__(
         self,
         *,
@@ -316,16 +319,50 @@ class PartitionRecord(_message.Message):
         unclean_leader_epoch: _builtins.int | None = ...,
         uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        evidence: Global___ElectionEvidence | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "evidence", b"evidence", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "conflicting_replicas", b"conflicting_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id", "unclean_leader_epoch", b"unclean_leader_epoch", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "conflicting_replicas", b"conflicting_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "evidence", b"evidence", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id", "unclean_leader_epoch", b"unclean_leader_epoch", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__unclean_leader_epoch: _TypeAlias = _typing.Literal["unclean_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__unclean_leader_epoch: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__unclean_leader_epoch) -> _WhichOneofReturnType__unclean_leader_epoch | None: ...
 
 Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
+
+@_typing.final
+class ElectionEvidence(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LAST_KNOWN_ELR_FIELD_NUMBER: _builtins.int
+    ELIGIBLE_SINCE_OFFSET_FIELD_NUMBER: _builtins.int
+    UNCOMMITTED_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    DEPOSED_FIELD_NUMBER: _builtins.int
+    UNVOUCHED_FIELD_NUMBER: _builtins.int
+    eligible_since_offset: _builtins.int
+    uncommitted_leader_epoch: _builtins.int
+    """-1: none"""
+    deposed: _builtins.bool
+    unvouched: _builtins.bool
+    @_builtins.property
+    def last_known_elr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        last_known_elr: _abc.Iterable[_builtins.int] | None = ...,
+        eligible_since_offset: _builtins.int = ...,
+        uncommitted_leader_epoch: _builtins.int = ...,
+        deposed: _builtins.bool = ...,
+        unvouched: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "unvouched", b"unvouched"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ElectionEvidence: _TypeAlias = ElectionEvidence  # noqa: Y015
 
 @_typing.final
 class RemoveTopicRecord(_message.Message):

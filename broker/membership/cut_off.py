@@ -73,16 +73,22 @@ class CutOffWatch:
         ]
         asked = random.sample(others, min(len(others), ASKED_MAX))
         responses = [
-            each for each in await asyncio.gather(*map(self._has_controller_contact, asked)) if each is not None
+            each
+            for each in await asyncio.gather(*(probe_broker(other, self._network) for other in asked))
+            if each is not None
         ]
         return any(responses) or 2 * len(responses) < len(asked)
 
-    async def _has_controller_contact(self, other: Endpoint) -> bool | None:
-        """None if it does not answer. Brokers of older versions do not say, which counts as False."""
-        async with replica_channel(str(other), self._network) as channel:
-            stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
-            try:
-                response = await stub.HighWatermarks(HighWatermarksRequest(), timeout=RESPONSE_S_MAX)
-            except grpc.aio.AioRpcError as error:
-                return None if error.code() in _NO_RESPONSE else False
-        return bool(response.has_controller_contact)
+
+async def probe_broker(other: Endpoint, network: NodeNetwork) -> bool | None:
+    """Whether another broker hears an active controller; None if it does not answer.
+
+    Brokers of older versions do not say, which counts as False.
+    """
+    async with replica_channel(str(other), network) as channel:
+        stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
+        try:
+            response = await stub.HighWatermarks(HighWatermarksRequest(), timeout=RESPONSE_S_MAX)
+        except grpc.aio.AioRpcError as error:
+            return None if error.code() in _NO_RESPONSE else False
+    return bool(response.has_controller_contact)

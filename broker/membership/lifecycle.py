@@ -91,9 +91,11 @@ class BrokerLifecycle:
         controllers_gone_ms: int = CONTROLLERS_GONE_MS,
         disk: Callable[[], BrokerDisk | None] = lambda: None,
         problems: Callable[[], ProblemReport | None] = lambda: None,
+        fill_heartbeat: Callable[[BrokerHeartbeat, bool], None] = lambda *_: None,
     ) -> None:
         """`on_fatal` is called if the broker cannot continue: its id was taken, or it belongs to another cluster. The
         controllers are told what `disk` and `problems` return. The latter returns the same object until it changes.
+        `fill_heartbeat` adds what elections need to each heartbeat, and is told if that is the first one of its stream.
         """
         self._client = controller_client
         self._clock = clock if isinstance(clock, ConfirmedClock) else ConfirmedClock(clock)
@@ -106,6 +108,7 @@ class BrokerLifecycle:
         self._controllers_gone_ms = controllers_gone_ms
         self._disk = disk
         self._problems = problems
+        self._fill_heartbeat = fill_heartbeat
         self.full_brokers: frozenset[BrokerId] = frozenset()
         """Brokers whose disks are full, as the active controller has last told."""
         self.last_heartbeat: SentHeartbeat | None = None
@@ -190,8 +193,8 @@ class BrokerLifecycle:
         self._ready_to_unfence = True
         self._wake.set()
 
-    def disk_changed(self) -> None:
-        """Call this when the disk has become full, or has space again: the controllers are told at once."""
+    def send_heartbeat(self) -> None:
+        """Sends the next heartbeat at once, as when the disk has become full, or an election waits for it."""
         self._wake.set()
 
     def metadata_applied(self, image: MetadataImage) -> None:
@@ -352,23 +355,24 @@ class BrokerLifecycle:
 
     async def _send(self, call: BrokerSessionCall, epoch: BrokerEpoch) -> None:
         reported: ProblemReport | None = None  # each stream begins with all of them: the controller may be a new one
+        is_first = True
         while True:
             self._wake.clear()
             problems = self._problems()
             sent_ms = self._clock.monotonic_ms()  # the loop may stall before it learns that the write has ended
-            await call.write(
-                BrokerHeartbeat(
-                    broker_id=self._id(),
-                    broker_epoch=epoch,
-                    metadata_end_offset=self._image.end_offset,
-                    want_shutdown=self._want_shutdown,
-                    want_fence=not self._ready_to_unfence,
-                    disk=self._disk(),
-                    problems=None if problems is reported else problems,
-                    clock=self._clock.stamp(),
-                )
+            heartbeat = BrokerHeartbeat(
+                broker_id=self._id(),
+                broker_epoch=epoch,
+                metadata_end_offset=self._image.end_offset,
+                want_shutdown=self._want_shutdown,
+                want_fence=not self._ready_to_unfence,
+                disk=self._disk(),
+                problems=None if problems is reported else problems,
+                clock=self._clock.stamp(),
             )
-            reported = problems
+            self._fill_heartbeat(heartbeat, is_first)
+            await call.write(heartbeat)
+            reported, is_first = problems, False
             self.last_heartbeat = SentHeartbeat(epoch, sent_ms, self._interval_ms)
             try:
                 async with asyncio.timeout(self._interval_ms / 1000):

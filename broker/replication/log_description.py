@@ -2,14 +2,70 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import TYPE_CHECKING, Final
 
+from ...cluster.image import PartitionImage
 from ...proto.command_pb2 import ReplicaLog
-from ...proto.identifiers import Offset
+from ...proto.controller_pb2 import BrokerHeartbeat
+from ...proto.identifiers import LeaderEpoch, Offset
 from ..log.partition_log import PartitionLog
 
+if TYPE_CHECKING:
+    from .leader_replica import PartitionKey
+    from .partition import Partition
+
+LOGS_PER_HEARTBEAT_MAX: Final = 1_000
 EPOCHS_MAX: Final = 32
 """Older entries of the epoch cache are left out. The comparison treats their records like deleted ones."""
+
+
+class LeaderlessLogs:
+    """This broker's replicas of partitions without a leader. Heartbeats take their logs to the active controller."""
+
+    def __init__(self, partitions: Mapping[PartitionKey, Partition]) -> None:
+        self._partitions = partitions
+        self._leader_epochs: dict[PartitionKey, LeaderEpoch] = {}
+        self._unsent: dict[PartitionKey, None] = {}
+        self.on_unsent: Callable[[], None] = lambda: None
+        """Called when a heartbeat should be sent at once."""
+
+    def applied(self, image: PartitionImage) -> None:
+        """Call this once a replica has its role. Without a leader, it fetches nothing, so its log stays as it is."""
+        if image.leader is not None and not self._leader_epochs:
+            return
+        key = (image.topic_id.bytes, image.partition)
+        if image.leader is not None or image.replicas == image.eligible_leader_replicas[:1]:
+            self.removed(key)  # a single replica is elected without a comparison
+        elif self._leader_epochs.get(key) != image.leader_epoch:
+            self._leader_epochs[key] = image.leader_epoch
+            self._unsent[key] = None
+
+    def removed(self, key: PartitionKey) -> None:
+        """The replica is no longer on this broker."""
+        self._leader_epochs.pop(key, None)
+        self._unsent.pop(key, None)
+
+    def flush(self) -> None:
+        """Has the new descriptions sent."""
+        if self._unsent:
+            self.on_unsent()
+
+    def fill(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
+        """Adds descriptions to a heartbeat. After the first one of a stream all are sent: the controller may be new."""
+        if is_first:
+            self._unsent = dict.fromkeys(self._leader_epochs)
+        for key in tuple(islice(self._unsent, LOGS_PER_HEARTBEAT_MAX)):
+            del self._unsent[key]
+            leader_epoch, partition = self._leader_epochs[key], self._partitions.get(key)
+            entry = heartbeat.leaderless_logs.add(topic_id=key[0], partition=key[1], leader_epoch=leader_epoch)
+            if partition is None:
+                entry.failed = True
+            else:
+                describe_log(entry.log, partition.log, partition.high_watermark)
+                entry.failed = partition.log.failure is not None or partition.failing
+        self.flush()
 
 
 def describe_log(into: ReplicaLog, log: PartitionLog, high_watermark: Offset) -> None:

@@ -28,6 +28,7 @@ from ..log.folder.set_aside import SetAsideReason
 from ..log.log_config import LogConfig
 from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
+from .log_description import LeaderlessLogs
 from .namesakes import check_namesake, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
@@ -89,6 +90,7 @@ class Partitions:
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
         self.traffic: Final = Traffic()
+        self.leaderless: Final = LeaderlessLogs(self.by_key)
         self.problems: Final = ReplicaProblems(broker_id, clock)
         self._leader_quota = ReplicationQuota(clock)
         self._follower_quota = ReplicationQuota(clock)
@@ -369,6 +371,7 @@ class Partitions:
             await self._renew_fetchers()
             self.streams.metadata_changed()
             self.lost_leaders.look_again()
+            self.leaderless.flush()
 
     def _count_isr_changes(self, old: MetadataImage, led: Iterable[LocalPartition]) -> None:
         for topic, partition in led:
@@ -442,6 +445,8 @@ class Partitions:
                 local.partition.leader_epoch,
                 error,
             )
+        finally:
+            self.leaderless.applied(local.partition)
 
     def _follow(self, partition: Partition, image: PartitionImage) -> None:
         """Makes a replica follow. :raises KafkaStorageError: the log could not be emptied; this is retried later."""
@@ -499,6 +504,7 @@ class Partitions:
     def _remove(self, local: LocalPartition, error: ErrorCode) -> None:
         topic_id_partition = local.topic_id_partition
         self._roleless.pop(topic_id_partition, None)
+        self.leaderless.removed((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         partition = self.by_key.pop((topic_id_partition.topic_id.bytes, topic_id_partition.partition), None)
         if partition is None:
             self.problems.clear(local.topic.name, topic_id_partition.partition, ProblemKind.CONFLICT)
@@ -547,6 +553,10 @@ class Partitions:
     def get(self, topic: str, partition: int) -> Partition | None:
         """This broker's replica of the partition, if there is one."""
         return self.by_name.get((topic, partition))
+
+    def unconnected_leaders(self) -> list[BrokerId]:
+        """The leaders that this broker should copy from, and has no stream to."""
+        return self._fetchers.unconnected_leaders()
 
     def topic_name_of(self, topic_id: TopicId, partition: int) -> str | None:
         """The name of the topic with this id, if this broker has a replica of the partition."""

@@ -220,17 +220,21 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin, Asy
         partitions: Collection[Partition] | None = None,
         *,
         unclean: bool = False,
+        leader: int | None = None,
         timeout_ms: int | None = None,
     ) -> dict[TopicPartition, KafkaError | None]:
         """Makes the preferred replicas leaders again, by default of all partitions. Returns the result for each
         partition.
 
-        With `unclean=True`, a replica that may lack acknowledged records can become leader if no other is available.
+        With `unclean=True`, a replica that may lack acknowledged records can become leader if no other is available:
+        the one with the best log. If you also name the partitions and a `leader`, that broker leads them from now on,
+        even in place of another one, and the other replicas give up the records that it lacks.
         """
         command = cmd.ElectLeadersCommand(
             election_type=cmd.ELECTION_UNCLEAN if unclean else cmd.ELECTION_PREFERRED,
             partitions=_references(partitions or ()),
             all_partitions=partitions is None,
+            leader=leader,
         )
         response = await self._call("ElectLeaders", pb.ElectLeadersRequest(command=command), timeout_ms)
         return _outcomes(response.result.partitions)

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from ...cluster.broker import KNOWS_WORKERS
+from ...cluster.broker import KNOWS_WORKERS, REPORTS_LOGS
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
 from ...cluster.records import broker_change_record, unregister_broker_record
 from ...cluster.topic_config import TopicConfig
@@ -34,6 +34,7 @@ from .decision_version import (
     EMPTY_REPLICAS_REMEMBERED,
     FEATURES_FINALIZED,
     LAST_COPIES_KEPT,
+    LOGS_COMPARED,
     SECURITY_KEPT,
     TRANSACTIONS_ANNOUNCED,
     WORKERS_KNOWN,
@@ -205,7 +206,7 @@ def _last_copies(image: MetadataImage, broker_id: BrokerId) -> str | None:
     held = [
         f"{topic.name}-{partition.partition}"
         for topic, partition in image.partitions()
-        if {*partition.isr, *partition.eligible_leader_replicas} == {broker_id}
+        if partition.last_holders == (broker_id,)
     ]
     if not held:
         return None
@@ -247,6 +248,7 @@ def _records_of_new_incarnation(
     without = frozenset((broker_id,))
     live = LiveBrokers.of(image).without(without)
     emptied = without if not same_disk and version >= EMPTY_REPLICAS_REMEMBERED else frozenset()
+    reports_logs = version >= LOGS_COMPARED and command.metadata_version >= REPORTS_LOGS
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         holds = broker_id in partition.isr or broker_id in partition.eligible_leader_replicas
@@ -254,9 +256,12 @@ def _records_of_new_incarnation(
         if not holds and not led_last and emptied.isdisjoint(partition.replicas):
             return None
         others = [member for member in (*partition.isr, *partition.eligible_leader_replicas) if member != broker_id]
-        # The only holder of the data stays eligible, whatever happened to it. The alternative would be an unclean
-        # election of the same replica, or of a worse one.
-        trusted = clean or whole or (same_disk and not others)
+        # If logs cannot be compared, the only holder of the data stays eligible, whatever happened to it. The
+        # alternative would be an unclean election of the same replica, or of a worse one.
+        has_rivals = bool(others) or (reports_logs and len(partition.replicas) > 1)
+        trusted = clean or whole or (same_disk and not has_rivals)
+        if trusted and broker_id not in partition.isr and version >= LOGS_COMPARED:
+            return None
         return PartitionChange(
             partition,
             live,
@@ -333,7 +338,7 @@ def decide_fence_brokers(
 def decide_unfence_broker(
     image: MetadataImage, command: command_pb2.UnfenceBrokerCommand, version: int
 ) -> ControllerResult:
-    """Unfences a broker. It becomes leader of partitions without a leader if it is eligible."""
+    """Unfences a broker. It becomes leader of partitions without a leader if it is eligible, and has not restarted."""
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -348,6 +353,8 @@ def decide_unfence_broker(
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         if partition.leader is not None or broker_id not in partition.replicas:
+            return None
+        if version >= LOGS_COMPARED and live.must_be_compared(broker_id, partition):
             return None
         return PartitionChange(partition, live, config, version, election=_online_election(config))
 
@@ -454,8 +461,7 @@ def _removal_records(
     live = LiveBrokers.of(image).without(gone)
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
-        holders = (*partition.isr, *partition.eligible_leader_replicas) if lost else partition.isr
-        if gone.isdisjoint(holders):
+        if gone.isdisjoint(partition.isr) and not (lost and any(map(partition.is_holder, gone))):
             return None
         return PartitionChange(
             partition,

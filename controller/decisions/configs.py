@@ -13,6 +13,7 @@ from typing import Final
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.partition import NO_EVIDENCE
 from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_TOPIC, config_record
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
@@ -224,7 +225,7 @@ def _cleared(topic: TopicImage, live: LiveBrokers, config: TopicConfig, version:
     records = []
     for partition in topic.partitions:
         # Without a leader nothing is committed, whatever the setting, so the ELR stays valid.
-        if partition.eligible_leader_replicas and partition.leader is not None:
+        if (partition.eligible_leader_replicas or partition.evidence != NO_EVIDENCE) and partition.leader is not None:
             changed = PartitionChange(partition, live, config, version, eligible_leader_replicas=()).build()
             if changed is not None:
                 records.append(changed.to_record())

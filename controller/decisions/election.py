@@ -10,24 +10,33 @@ has stopped. A broker in maintenance leads only what no other replica can.
 The ELR holds replicas that left the ISR while it was smaller than min.insync.replicas, or that made it so by leaving.
 The high watermark does not advance then (rule 6), so they hold every committed record and may lead. The ELR is empty
 whenever the ISR is large enough.
+
+A member of the ELR that has restarted may have lost records without knowing it, so it is not elected here. Nor is a
+replica elected uncleanly because of its topic's settings. The partition stays without a leader until the active
+controller has compared the logs (rule 37, controller/elections/), and `elect_by_logs` carries out the result.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import Enum
+from typing import Final, Protocol, TypeVar
 
+from ...cluster.broker import REPORTS_LOGS
 from ...cluster.image import LeaderRecoveryState, MetadataImage, PartitionImage, TopicImage
+from ...cluster.partition import NO_EVIDENCE, NO_LEADER_EPOCH, ElectionEvidence, broker_ids
 from ...cluster.topic_config import TopicConfig
 from ...proto import command_pb2
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
+from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
 from .decision_version import LOGS_COMPARED, REASSIGNMENTS_ENDED_BY_ELECTIONS
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
+
+_ID_LENGTH: Final = 16
 
 
 class Election(Enum):
@@ -46,6 +55,8 @@ class LiveBrokers:
     leaving: frozenset[BrokerId]  # in controlled shutdown: may go on leading if there is no other replica
     in_maintenance: frozenset[BrokerId] = frozenset()  # lead only if there is no other replica
     workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # with the broker that has started each
+    reporting: Mapping[BrokerId, BrokerEpoch] = field(default_factory=dict)  # registered, and describe their logs
+    metadata_end_offset: int = 0
 
     @classmethod
     def of(cls, image: MetadataImage) -> LiveBrokers:
@@ -58,7 +69,28 @@ class LiveBrokers:
             ),
             in_maintenance=frozenset(broker.broker_id for broker in brokers if broker.in_maintenance),
             workers=image.workers,
+            reporting={each.broker_id: each.broker_epoch for each in brokers if each.metadata_version >= REPORTS_LOGS},
+            metadata_end_offset=image.end_offset,
         )
+
+    def has_restarted(self, replica: BrokerId, partition: PartitionImage) -> bool:
+        """True if this broker may have registered since the partition's ISR became too small."""
+        return self.reporting.get(replica, -1) >= partition.evidence.eligible_since_offset
+
+    def must_be_compared(self, replica: BrokerId, partition: PartitionImage) -> bool:
+        """True if this member of the ELR may lead only once its log was compared with the others."""
+        if replica not in self.reporting or len(partition.replicas) == 1:
+            return False
+        if partition.evidence.is_deposed:
+            return True
+        if replica in partition.isr:
+            return False
+        return replica in partition.uncompared_replicas or self.has_restarted(replica, partition)
+
+    def can_depose(self, partition: PartitionImage) -> bool:
+        """True if it has a leader, and a comparison of the logs would find the next one."""
+        holders = (*partition.isr, *partition.eligible_leader_replicas)
+        return partition.leader in self.active and all(replica in self.reporting for replica in holders)
 
     def node_count(self, replicas: Sequence[BrokerId]) -> int:
         """Workers of one broker count once. Two of them hold a partition while it moves between them (rule 30)."""
@@ -112,6 +144,11 @@ class PartitionChange:
     wiped: AbstractSet[BrokerId] = frozenset()  # those of them whose disk was replaced
     emptied: AbstractSet[BrokerId] = frozenset()  # replicas that now begin with an empty log
     new_leader_epoch: bool = False  # also if the leader stays
+    uncompared_replicas: tuple[BrokerId, ...] | None = None
+    conflicting_replicas: tuple[BrokerId, ...] | None = None
+    deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
+    comparison: command_pb2.LogElection | None = None  # what `isr` comes from
+    imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
 
     def build(self) -> PartitionImage | None:
         """Returns the partition after the change, with its new epochs; None if nothing changes."""
@@ -138,11 +175,14 @@ class PartitionChange:
         empty_replicas = tuple(
             replica for replica in target.replicas if self._is_empty(replica) and replica not in target.isr
         )
-        if target.equals(old) and last_known_leader == old.last_known_leader and empty_replicas == old.empty_replicas:
+        if self.version >= LOGS_COMPARED and not target.is_unclean:
+            self._set_evidence(target)
+        is_same = last_known_leader == old.last_known_leader and empty_replicas == old.empty_replicas
+        if is_same and target.equals(old) and not target.is_unclean:
             return None
         # The new epoch stops a removed replica from fetching, and the leader from counting it.
         removed = not set(old.replicas) <= set(target.replicas)
-        bump = target.leader != old.leader or removed or self.new_leader_epoch
+        bump = target.leader != old.leader or removed or self.new_leader_epoch or target.is_unclean
         leader_epoch = LeaderEpoch(old.leader_epoch + bump)
         is_unclean = target.is_unclean and self.version >= LOGS_COMPARED
         return PartitionImage(
@@ -162,7 +202,41 @@ class PartitionChange:
             empty_replicas=empty_replicas,
             first_leader_epoch=old.first_leader_epoch,
             unclean_leader_epoch=leader_epoch if is_unclean else old.unclean_leader_epoch,
+            uncompared_replicas=target.uncompared_replicas,
+            conflicting_replicas=target.conflicting_replicas,
+            evidence=target.evidence,
         )
+
+    def _set_evidence(self, target: _Target) -> None:
+        """Keeps what the next comparison of logs needs. An unclean election makes all of it void."""
+        old, was = self.partition, self.partition.evidence
+        uncompared = old.uncompared_replicas if self.uncompared_replicas is None else self.uncompared_replicas
+        conflicting = old.conflicting_replicas if self.conflicting_replicas is None else self.conflicting_replicas
+        if uncompared or conflicting:
+            outside = [each for each in target.replicas if each not in target.isr and each not in self.wiped]
+            target.uncompared_replicas = tuple(each for each in outside if each in uncompared)
+            target.conflicting_replicas = tuple(each for each in outside if each in conflicting)
+        is_unvouched = bool(target.uncompared_replicas) and (
+            was.is_unvouched or (self.comparison is not None and not self.comparison.vouched)
+        )
+        if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
+            target.evidence = ElectionEvidence(is_unvouched=True) if is_unvouched else NO_EVIDENCE
+            return
+        # A lower min.insync.replicas may let the leader commit, so the ELR and all that goes with it are cleared.
+        is_cleared = self.eligible_leader_replicas is not None and self.comparison is None
+        holders = old.isr if is_cleared else (*old.isr, *old.eligible_leader_replicas, *was.last_known_elr)
+        others = (*target.isr, *target.eligible_leader_replicas, *target.conflicting_replicas, *self.wiped)
+        last_known_elr = tuple(each for each in target.replicas if each in holders and each not in others)
+        since = was.eligible_since_offset
+        if not target.eligible_leader_replicas and not last_known_elr:
+            since = 0
+        elif self.comparison is not None or not (old.eligible_leader_replicas or was.last_known_elr):
+            since = self.live.metadata_end_offset
+        uncommitted = NO_LEADER_EPOCH if is_cleared else was.uncommitted_leader_epoch
+        if self.comparison is not None and uncommitted == NO_LEADER_EPOCH:
+            uncommitted = LeaderEpoch(old.leader_epoch + 1)
+        is_deposed = target.leader is None and (self.deposes or was.is_deposed)
+        target.evidence = ElectionEvidence(last_known_elr, since, uncommitted, is_deposed, is_unvouched)
 
     def _set_elr(self, target: _Target) -> None:
         if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
@@ -181,7 +255,10 @@ class PartitionChange:
         return self.config.effective_min_insync_replicas(len(target.replicas) - len(target.adding_replicas))
 
     def _elect(self, target: _Target) -> None:
-        target.leader = self._clean_leader(target)
+        if self.imposed_leader is not None:
+            target.impose(self.imposed_leader)
+            return
+        target.leader = None if self.deposes else self._clean_leader(target)
         if target.leader is None:
             if self.election is Election.UNCLEAN:
                 self._elect_unclean(target)
@@ -206,8 +283,8 @@ class PartitionChange:
         return leader
 
     def _fit_leader(self, target: _Target, active: AbstractSet[BrokerId]) -> BrokerId | None:
-        eligible = target.isr or target.eligible_leader_replicas
-        current = self.partition.leader
+        eligible = target.isr or [each for each in target.eligible_leader_replicas if not self._must_be_compared(each)]
+        current = self.partition.leader if self.comparison is None else BrokerId(self.comparison.isr[0])
         if current is not None and current in eligible and current in active:
             preferred = target.replicas[0]
             if self.election is Election.PREFERRED and preferred in eligible and preferred in active:
@@ -218,20 +295,23 @@ class PartitionChange:
                 return replica
         return None
 
+    def _must_be_compared(self, replica: BrokerId) -> bool:
+        return self.version >= LOGS_COMPARED and self.live.must_be_compared(replica, self.partition)
+
     def _elect_unclean(self, target: _Target) -> None:
-        # The last leader has the most records; after it, the order of the assignment counts. All replicas will truncate
-        # what the new leader lacks. So those that began with an empty log come last: they may have copied very little.
+        active = [replica for replica in target.replicas if replica in self.live.active]
+        is_compared = self.version >= LOGS_COMPARED and len(target.replicas) > 1
+        if active and not (is_compared and any(replica in self.live.reporting for replica in active)):
+            target.impose(self.likely_best(active))
+
+    def likely_best(self, replicas: Sequence[BrokerId]) -> BrokerId:
+        """The one of these replicas that is likely to have the most records, if no log is known.
+
+        The last leader has the most; after it, the order of the assignment counts. All replicas will truncate what the
+        new leader lacks. So those that began with an empty log come last: they may have copied very little.
+        """
         last = self.partition.leader if self.partition.leader is not None else self.partition.last_known_leader
-        order = target.replicas if last is None else (last, *target.replicas)
-        for replica in sorted(order, key=self._is_empty):
-            if replica in self.live.active and replica in target.replicas:
-                target.leader = replica
-                # Alone in the ISR, because no other replica is known to agree with it.
-                target.isr = (replica,)
-                target.eligible_leader_replicas = ()
-                target.leader_recovery_state = LeaderRecoveryState.RECOVERING
-                target.is_unclean = True
-                return
+        return min(replicas, key=lambda replica: (self._is_empty(replica), replica != last))
 
     def _is_empty(self, replica: BrokerId) -> bool:
         return replica in self.emptied or replica in self.partition.empty_replicas
@@ -257,6 +337,18 @@ class _Target:
     leader_recovery_state: LeaderRecoveryState
     eligible_leader_replicas: tuple[BrokerId, ...] = ()
     is_unclean: bool = False  # the leader comes from an unclean election
+    uncompared_replicas: tuple[BrokerId, ...] = ()
+    conflicting_replicas: tuple[BrokerId, ...] = ()
+    evidence: ElectionEvidence = NO_EVIDENCE
+
+    def impose(self, leader: BrokerId) -> None:
+        """Elects a leader uncleanly: whatever its log lacks is given up."""
+        self.leader = leader
+        self.is_unclean = True
+        self.eligible_leader_replicas = ()
+        if leader not in self.isr:
+            self.isr = (leader,)  # alone, because no other replica is known to agree with it
+            self.leader_recovery_state = LeaderRecoveryState.RECOVERING
 
     def complete_reassignment(self) -> None:
         """Completes the reassignment if every target replica is in the ISR (KIP-455)."""
@@ -280,7 +372,66 @@ class _Target:
             and self.removing_replicas == partition.removing_replicas
             and self.target_replicas == partition.target_replicas
             and self.leader_recovery_state is partition.leader_recovery_state
+            and self.uncompared_replicas == partition.uncompared_replicas
+            and self.conflicting_replicas == partition.conflicting_replicas
+            and self.evidence == partition.evidence
         )
+
+
+class _Named(Protocol):
+    @property
+    def topic_id(self) -> bytes: ...
+
+    @property
+    def partition(self) -> int: ...
+
+
+_Entry = TypeVar("_Entry", bound=_Named)
+
+
+def named_partitions(
+    image: MetadataImage, entries: Iterable[_Entry]
+) -> Iterator[tuple[TopicImage, PartitionImage, _Entry]]:
+    """Yields the partitions that the entries of a command name, each once, and only those that exist."""
+    topics: dict[bytes, TopicImage | None] = {}
+    seen: set[tuple[bytes, int]] = set()
+    for entry in entries:
+        topic_id, number = key = entry.topic_id, entry.partition
+        if topic_id not in topics:
+            topics[topic_id] = image.topic_by_id(TopicId(bytes=topic_id)) if len(topic_id) == _ID_LENGTH else None
+        topic = topics[topic_id]
+        if topic is not None and 0 <= number < len(topic.partitions) and key not in seen:
+            seen.add(key)
+            yield topic, topic.partitions[number], entry
+
+
+def unchanged_brokers(command: command_pb2.ElectByLogsCommand, live: LiveBrokers) -> frozenset[BrokerId]:
+    """The brokers that are active, and have not registered again since their logs were compared."""
+    return live.active.intersection(
+        each.broker_id for each in command.brokers if live.reporting.get(BrokerId(each.broker_id)) == each.broker_epoch
+    )
+
+
+def elect_by_logs(
+    change: PartitionChange, result: command_pb2.LogElection, heard: AbstractSet[BrokerId]
+) -> PartitionImage | None:
+    """Completes an empty change with the result of a comparison, and builds it. None: the result is outdated."""
+    partition, isr = change.partition, broker_ids(result.isr)
+    if partition.leader is not None or partition.partition_epoch != result.partition_epoch:
+        return None
+    if not isr or not all(member in heard and member in partition.replicas for member in isr):
+        return None
+    if result.unclean:
+        change.imposed_leader = isr[0]
+        return change.build()
+    uncompared = change.uncompared_replicas = broker_ids(result.uncompared_replicas)
+    change.conflicting_replicas = broker_ids(result.conflicting_replicas)
+    change.isr, change.comparison = tuple(each for each in partition.replicas if each in isr), result
+    # A log that was compared, and differs, may lack committed records.
+    change.eligible_leader_replicas = tuple(each for each in partition.eligible_leader_replicas if each in uncompared)
+    if len(isr) > 1:
+        change.leader_recovery_state = LeaderRecoveryState.RECOVERED
+    return change.build()
 
 
 def decide_elect_leaders(
@@ -294,7 +445,14 @@ def decide_elect_leaders(
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
     unclean = command.election_type == command_pb2.ELECTION_UNCLEAN
-    elector = _Elector(image, Election.UNCLEAN if unclean else Election.PREFERRED, version)
+    if command.HasField("leader") and version >= LOGS_COMPARED and (command.all_partitions or not unclean):
+        return refused(
+            ErrorCode.INVALID_REQUEST, "a leader can be named only in an unclean election of named partitions"
+        )
+    if command.HasField("leader") and version < LOGS_COMPARED:
+        message = "the metadata have an older version, in which no leader can be named; run: klamm features upgrade"
+        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
+    elector = _Elector(image, command, version)
     outcomes: list[command_pb2.PartitionOutcome] = []
     if command.all_partitions:
         for topic, partition in image.partitions():
@@ -333,24 +491,72 @@ def _outcome(topic_name: str, partition: int, error: ItemError | None) -> comman
 class _Elector:
     """The elections of one command, which name each partition once."""
 
-    def __init__(self, image: MetadataImage, election: Election, version: int) -> None:
+    def __init__(self, image: MetadataImage, command: command_pb2.ElectLeadersCommand, version: int) -> None:
         self._live = LiveBrokers.of(image)
         self._rules = TopicRules(image)
-        self._election = election
+        self._is_unclean = command.election_type == command_pb2.ELECTION_UNCLEAN
+        self._leader = BrokerId(command.leader) if command.HasField("leader") else None
+        self._best_logs = {(each.topic_id, each.partition): each for each in command.best_logs.partitions}
+        self._heard = unchanged_brokers(command.best_logs, self._live)
         self._version = version
         self.records: list[MetadataRecord] = []
 
     def elect(self, topic: TopicImage, partition: PartitionImage) -> ItemError | None:
         """Adds the record of a change, or returns the reason why there is none."""
-        preferred = self._election is Election.PREFERRED
-        if partition.leader == partition.preferred_leader if preferred else partition.leader is not None:
-            return ItemError.of(ErrorCode.ELECTION_NOT_NEEDED)
-        changed = PartitionChange(
-            partition, self._live, self._rules.of(topic.name), self._version, election=self._election
-        ).build()
-        if changed is None or changed.leader == partition.leader:
-            return ItemError.of(
-                ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE if preferred else ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
-            )
+        change = PartitionChange(partition, self._live, self._rules.of(topic.name), self._version)
+        if self._leader is not None:
+            changed = self._impose(change, self._leader)
+        else:
+            changed = self._elect_unclean(change) if self._is_unclean else self._elect_preferred(change)
+        if isinstance(changed, ItemError):
+            return changed
         self.records.append(changed.to_record())
         return None
+
+    def _elect_preferred(self, change: PartitionChange) -> PartitionImage | ItemError:
+        partition = change.partition
+        if partition.leader == partition.preferred_leader:
+            return ItemError.of(ErrorCode.ELECTION_NOT_NEEDED)
+        change.election = Election.PREFERRED
+        changed = change.build()
+        if changed is None or changed.leader == partition.leader:
+            return ItemError.of(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
+        return changed
+
+    def _elect_unclean(self, change: PartitionChange) -> PartitionImage | ItemError:
+        partition = change.partition
+        if partition.leader is not None:
+            return ItemError.of(ErrorCode.ELECTION_NOT_NEEDED)
+        best = self._best_logs.get((partition.topic_id.bytes, partition.partition))
+        changed = None if best is None else elect_by_logs(change, best, self._heard)
+        return changed or self._elect_unseen(change) or ItemError.of(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+
+    def _elect_unseen(self, change: PartitionChange) -> PartitionImage | None:
+        """Without a description of the logs, a member of the ELR is the best guess, and gives up nothing."""
+        partition = change.partition
+        active = [replica for replica in partition.replicas if replica in self._live.active]
+        leader = next((replica for replica in active if replica in partition.eligible_leader_replicas), None)
+        if leader is not None:
+            guess = command_pb2.LogElection(
+                partition_epoch=partition.partition_epoch,
+                isr=(leader,),
+                uncompared_replicas=[replica for replica in partition.replicas if replica != leader],
+                conflicting_replicas=partition.conflicting_replicas,
+                vouched=True,
+            )
+            return elect_by_logs(change, guess, self._live.active)
+        if not active:
+            return None
+        change.imposed_leader = change.likely_best(active)
+        return change.build()
+
+    def _impose(self, change: PartitionChange, leader: BrokerId) -> PartitionImage | ItemError:
+        partition = change.partition
+        if leader not in partition.replicas:
+            return ItemError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"broker {leader} has no replica of this partition")
+        if leader not in self._live.active:
+            return ItemError(
+                ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"broker {leader} is not running; start it first"
+            )
+        change.imposed_leader = leader
+        return change.build() or ItemError.of(ErrorCode.ELECTION_NOT_NEEDED)

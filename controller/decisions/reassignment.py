@@ -132,7 +132,7 @@ class _Reassignment:
         eligible = isr or partition.eligible_leader_replicas
         fit = any(replica in eligible and replica in self._live.active for replica in original)
         unfit = not fit and not isr and partition.leader is not None
-        holders = {*partition.isr, *partition.eligible_leader_replicas}
+        holders = set(partition.last_holders)
         loses_all = self._keeps_last_copies and bool(holders) and holders.isdisjoint(original)
         if (unfit or loses_all) and not config.unclean_leader_election_enable:
             return ItemError(

@@ -1,13 +1,25 @@
-"""A follower reports that its leader lacks records which it holds as committed."""
+"""A follower reports that its leader lacks records which are, or may be, committed (rule 37).
+
+    the leader has committed nothing in their place   it is deposed, and the logs are compared. The better one is
+                                                      elected, or else this leader again, and the conflict stands
+    it has, and the follower's are committed too      the conflict stands, until an unclean election chooses a side
+    it has, and nothing says that those are           the follower may truncate them
+
+A conflict that stands deposes nobody again.
+"""
 
 from __future__ import annotations
 
-from ...cluster.image import MetadataImage
+from ...cluster.image import MetadataImage, PartitionImage
+from ...cluster.topic_config import TopicConfig
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode
+from ...proto.identifiers import BrokerId
+from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
 from .decision_version import LOGS_COMPARED
+from .election import LiveBrokers, PartitionChange, TopicRules, named_partitions
 from .limits import ENTRIES_PER_COMMAND_MAX
 from .result import ControllerResult, refused
 
@@ -15,7 +27,7 @@ from .result import ControllerResult, refused
 def decide_replica_conflict(
     image: MetadataImage, command: command_pb2.ReplicaConflictCommand, version: int
 ) -> ControllerResult:
-    """Lets the conflicts stand."""
+    """Decides each conflict that is still current. The sender learns the results from the metadata."""
     if version < LOGS_COMPARED:
         message = "the metadata have an older version; raise it first: klamm features upgrade"
         return refused(ErrorCode.UNSUPPORTED_VERSION, message)
@@ -24,4 +36,37 @@ def decide_replica_conflict(
         return refused(error.error_code, error.message)
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
-    return ControllerResult((), CommandResponse())
+    sender = BrokerId(command.broker_id)
+    live, rules = LiveBrokers.of(image), TopicRules(image)
+    records: list[MetadataRecord] = []
+    for topic, partition, entry in named_partitions(image, command.partitions):
+        is_current = entry.leader_epoch == partition.leader_epoch and partition.leader not in (None, sender)
+        if is_current and sender in partition.replicas and sender not in partition.conflicting_replicas:
+            changed = _change(partition, sender, entry, live, rules.of(topic.name), version).build()
+            if changed is not None:
+                records.append(changed.to_record())
+    return ControllerResult(tuple(records), CommandResponse())
+
+
+def _change(
+    partition: PartitionImage,
+    sender: BrokerId,
+    entry: command_pb2.ConflictingReplica,
+    live: LiveBrokers,
+    config: TopicConfig,
+    version: int,
+) -> PartitionChange:
+    diverges = entry.HasField("diverging_offset")
+    is_committed = not diverges or entry.log.high_watermark > entry.diverging_offset
+    is_replaced = diverges and entry.leader_high_watermark > entry.diverging_offset
+    conflicting = (*partition.conflicting_replicas, sender)
+    change = PartitionChange(partition, live, config, version)
+    if not is_replaced and live.can_depose(partition):
+        change.isr, change.deposes = (), True
+        change.conflicting_replicas = conflicting if is_committed else None
+    elif is_committed or (partition.evidence.is_unvouched and sender in partition.uncompared_replicas):
+        change.conflicting_replicas = conflicting
+        change.lost = frozenset((sender,))  # it does not follow, so the high watermark must not wait for it
+    else:
+        change.uncompared_replicas = tuple(each for each in partition.uncompared_replicas if each != sender)
+    return change

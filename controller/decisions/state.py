@@ -37,6 +37,7 @@ from .decision_version import CURRENT
 from .election import decide_elect_leaders
 from .features import decide_update_features
 from .limits import COMMAND_BYTES_MAX, REQUEST_ID_LENGTH_MAX
+from .log_elections import decide_depose_leaders, decide_elect_by_logs
 from .partitions import decide_create_partitions
 from .reassignment import decide_alter_partition_reassignments
 from .remembered_responses import RememberedResponses
@@ -100,6 +101,12 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     ),
     "replica_conflict": lambda image, command: decide_replica_conflict(
         image, command.replica_conflict, command.decision_version
+    ),
+    "elect_by_logs": lambda image, command: decide_elect_by_logs(
+        image, command.elect_by_logs, command.decision_version
+    ),
+    "depose_leaders": lambda image, command: decide_depose_leaders(
+        image, command.depose_leaders, command.decision_version
     ),
     "allocate_producer_ids": lambda image, command: decide_allocate_producer_ids(image, command.allocate_producer_ids),
     "create_acls": lambda image, command: decide_create_acls(image, command.create_acls, command.decision_version),

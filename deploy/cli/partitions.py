@@ -153,10 +153,20 @@ def elect_leaders(
     election_type: Annotated[
         ElectionType,
         typer.Option(
-            help="preferred: make the first replica the leader again. unclean: if a partition has no leader, let an "
-            "incomplete replica lead, which loses records."
+            help="preferred: make the first replica the leader again. unclean: if a partition has no leader, let the "
+            "running replica with the best log lead, which may lose records."
         ),
     ] = ElectionType.preferred,
+    leader: Annotated[
+        int | None,
+        typer.Option(
+            metavar="BROKER",
+            min=0,
+            max=2**31 - 1,
+            help="For an unclean election: this broker leads, even in place of another one. The other replicas give "
+            "up the records that it lacks.",
+        ),
+    ] = None,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
@@ -165,11 +175,13 @@ def elect_leaders(
         raise typer.BadParameter("name topics, or use --all-topic-partitions")
     scope = _scope(topics)
     unclean = election_type is ElectionType.unclean
+    if leader is not None and (all_topics or not unclean):
+        raise typer.BadParameter("name topics or partitions, and use --election-type unclean", param_hint="--leader")
     with connected_admin(bootstrap_servers) as admin:
         chosen = None
         if scope is not None:
             chosen = [name_of(p) for p in select_partitions(all_partitions(admin), scope)]
-        results = dict(sorted(admin.elect_leaders(chosen, unclean=unclean).items()))
+        results = dict(sorted(admin.elect_leaders(chosen, unclean=unclean, leader=leader).items()))
         leaders = {name_of(p): p.leader for p in all_partitions(admin)}
     not_needed = [p for p, error in results.items() if _code(error) is ErrorCode.ELECTION_NOT_NEEDED]
     failed = {p: error for p, error in results.items() if error is not None and p not in not_needed}

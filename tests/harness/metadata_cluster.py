@@ -10,6 +10,7 @@ from uuid import UUID
 from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.decisions.decision_version import CURRENT
+from klamm.controller.decisions.election import LiveBrokers
 from klamm.controller.decisions.state import Applied, ControllerState, apply
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
@@ -44,7 +45,9 @@ def _check_liveness(image: MetadataImage, partition: PartitionImage) -> None:
         assert not image.brokers[inactive[0]].fenced
     if partition.leader is None:
         assert partition.isr == ()
-        assert not any(image.is_active(member) for member in partition.eligible_leader_replicas)
+        live = LiveBrokers.of(image)
+        for member in live.active.intersection(partition.eligible_leader_replicas):
+            assert live.must_be_compared(member, partition)
     minimum = image.topic_config(image.topic_names[partition.topic_id]).effective_min_insync_replicas(
         partition.replication_factor
     )

@@ -7,9 +7,11 @@ import asyncio
 from harness.fake_raft import FakeRaft
 from klamm.cluster.broker import TRANSACTION_VERSION
 from klamm.cluster.clock import Clock
+from klamm.cluster.problems import Problems
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import ActiveController, TopicDefaults
+from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from klamm.controller.metadata_log import MetadataLog
 from klamm.controller.service import ControllerService
 from klamm.controller.session_driver import SessionDriver
@@ -43,7 +45,10 @@ class OneController:
         self.raft = FakeRaft(self.machine)
         self.probes: list[bool | None] = []
         """What the next looks at a broker's port find: closed, open, or no answer at all. After them it is open."""
+        problems = Problems(clock, controller_id=0)
+        self.recovery = UncleanRecovery(problems)
         self.sessions = SessionDriver(
+            recovery=self.recovery,
             clock=clock,
             machine=self.machine,
             session_timeout_ms=session_timeout_ms,
@@ -61,6 +66,8 @@ class OneController:
             on_active=lambda: self.sessions.became_active(self.controller),
             on_resigned=self.sessions.resigned,
             authorization=authorization,
+            problems=problems,
+            best_logs=self.recovery.best_logs,
         )
         self.raft.on_role_change = self.controller.role_changed
         self.service = ControllerService(

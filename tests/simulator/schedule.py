@@ -107,6 +107,8 @@ CONTROLLER_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "controller.quorum.election.timeout.min.ms": ("650",),
     "controller.quorum.election.timeout.max.ms": ("1000",),
     "controller.quorum.leader.fallback.timeout.ms": ("550",),
+    "unclean.recovery.grace.ms": ("300", "5000"),
+    "unclean.recovery.timeout.ms": ("3000", "300000"),
 }
 AUTHORIZER: Final[Mapping[str, str]] = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

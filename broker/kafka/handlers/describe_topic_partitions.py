@@ -127,6 +127,7 @@ class _Page:
             replica_nodes=partition.replicas,
             isr_nodes=partition.isr,
             eligible_leader_replicas=partition.eligible_leader_replicas,
-            last_known_elr=() if last_known_leader is None else (last_known_leader,),
+            last_known_elr=partition.evidence.last_known_elr
+            or (() if last_known_leader is None else (last_known_leader,)),
             offline_replicas=offline_replicas(partition, self._alive),
         )

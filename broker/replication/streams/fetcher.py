@@ -62,6 +62,7 @@ class ReplicaFetcher:
         self._credit_bytes = 0
         self._has_requests = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+        self.is_connected = False
 
     @property
     def empty(self) -> bool:
@@ -140,6 +141,7 @@ class ReplicaFetcher:
         writer: asyncio.Task[None] | None = None
         try:
             await stream.connected()
+            self.is_connected = True
             self._lost_leaders.reached(self.leader_id)
             # A new stream begins with every partition and the whole credit.
             keys = tuple(self._session.partitions)
@@ -153,6 +155,7 @@ class ReplicaFetcher:
             while True:
                 await self._receive(stream)
         finally:
+            self.is_connected = False
             await end_tasks(writer)
             await stream.close()
 

@@ -64,6 +64,10 @@ class Fetchers:
         if leader_id is not None:
             self._fetchers[leader_id].unfollow(partition)
 
+    def unconnected_leaders(self) -> list[BrokerId]:
+        """The leaders to which no stream is open."""
+        return [leader_id for leader_id, fetcher in self._fetchers.items() if not fetcher.is_connected]
+
     def quota_changed(self) -> None:
         """Partitions that wait because of the quota ask again."""
         for fetcher in self._fetchers.values():

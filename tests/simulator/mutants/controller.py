@@ -120,7 +120,7 @@ MUTANTS: Final = (
             rewrite(
                 brokers,
                 "_records_of_new_incarnation",
-                ("clean or whole or (same_disk and not others)", "True"),
+                ("clean or whole or (same_disk and not has_rivals)", "True"),
             ),
         ),
         prefer=("power", "kills"),

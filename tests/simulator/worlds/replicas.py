@@ -21,14 +21,18 @@ from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManag
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.cluster.problems import Problems
 from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.state import Applied
+from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from klamm.proto.command_pb2 import (
+    ELECTION_UNCLEAN,
     Command,
     CommandResponse,
     ElectLeadersCommand,
     RegisterBrokerCommand,
 )
+from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.metadata_pb2 import Endpoint as EndpointRecord
@@ -36,6 +40,8 @@ from simulator.worlds.replica_streams import SimulatedStream, SimulatedTransport
 
 SESSION_TIMEOUT_MS = 400
 LAG_MS = 600
+RECOVERY_GRACE_MS = 500
+RECOVERY_TIMEOUT_MS = 5_000
 
 
 class SimulatedBroker:
@@ -230,6 +236,9 @@ class ReplicaWorld:
         self._changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self.on_commit: list[Callable[[], None]] = []
+        self.problems = Problems(VirtualClock(loop), controller_id=1)
+        self.recovery = UncleanRecovery(self.problems, grace_ms=RECOVERY_GRACE_MS, timeout_ms=RECOVERY_TIMEOUT_MS)
+        self._heard: set[BrokerId] = set()  # by the current controller
         self.controller.controller_epoch = 0
         self.new_controller()
 
@@ -256,6 +265,8 @@ class ReplicaWorld:
 
     def new_controller(self) -> None:
         """Another controller becomes active: every broker gets a full session time-out."""
+        self.recovery.resigned()
+        self._heard.clear()
         self.controller.become_controller(self.controller.controller_epoch + 1, controller_id=1)
         for broker in self.brokers.values():
             broker.last_seen_ms = self.now_ms
@@ -273,8 +284,11 @@ class ReplicaWorld:
         if stamped.WhichOneof("command") == "create_topics":
             for topic in stamped.create_topics.topics:
                 topic.topic_id = UUID(int=self.random.getrandbits(128), version=4).bytes
+        if stamped.elect_leaders.election_type == ELECTION_UNCLEAN:
+            stamped.elect_leaders.best_logs.CopyFrom(self.recovery.best_logs(stamped.elect_leaders))
         applied = self.controller.send(stamped)
         if applied.records:
+            self.recovery.image_changed(self.image)
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
             for check in self.on_commit:
@@ -318,12 +332,27 @@ class ReplicaWorld:
                 )
                 if alive:
                     broker.last_seen_ms = self.now_ms
+                    self._take_logs(broker)
                     if registered.fenced and broker.image.end_offset > registered.broker_epoch:
                         self.controller.unfence(broker.broker_id)
                 elif not registered.fenced and (
                     not broker.running or self.now_ms - broker.last_seen_ms > SESSION_TIMEOUT_MS
                 ):
                     self.fence(broker.broker_id)
+            if (election := self.recovery.next_command(self.now_ms, self._has_session)) is not None:
+                self.submit(election)
+                self.recovery.command_ended(self.now_ms)
+
+    def _has_session(self, broker_id: BrokerId) -> bool:
+        broker = self.brokers.get(broker_id)
+        return broker is not None and broker.running and self.now_ms - broker.last_seen_ms <= SESSION_TIMEOUT_MS
+
+    def _take_logs(self, broker: SimulatedBroker) -> None:
+        assert broker.manager is not None
+        heartbeat = BrokerHeartbeat(broker_id=broker.broker_id, broker_epoch=broker.epoch)
+        broker.manager.partitions.leaderless.fill(heartbeat, broker.broker_id not in self._heard)
+        self._heard.add(broker.broker_id)
+        self.recovery.heartbeat(heartbeat)
 
     async def metadata_after(self, broker: SimulatedBroker) -> None:
         """Returns when there is newer metadata, after the time that it takes to arrive."""

@@ -16,6 +16,7 @@ from klamm.broker.replication.streams import command_sender, follower_session
 from klamm.broker.transactions import marker_sender, transaction
 from klamm.controller import session_driver, sessions
 from klamm.controller.config import ControllerConfig
+from klamm.controller.elections import leaderless, unclean_recovery
 from klamm.controller.raft import transport
 from simulator import kafka_clients, transactional_clients, workload
 from simulator.machine import grpc_channel
@@ -71,6 +72,11 @@ class Bounds:
         self.unfence_s = session_s + command_s + session_s + proposal_s
         # The command that fences or unfences a broker also elects, so the new leader only has to receive it.
         self.leader_s = command_s
+        # If logs are compared (rule 37), a heartbeat describes them, and a command elects, perhaps after an earlier
+        # one. Before that comes the wait for replicas that are missing, which each replica that answers begins again.
+        self.comparison_s = trip_s + (session_driver.TICK_MS_MAX + unclean_recovery.RETRY_MS) / 1000 + 3 * command_s
+        self.recovery_grace_s = leaderless.GRACES_WHILE_STARTING * controller.recovery_grace_ms / 1000
+        self.recovery_timeout_s = max(self.recovery_grace_s, controller.recovery_timeout_ms / 1000)
         # A follower that was refused tries again, finds where its log diverges, fetches, and reports its position.
         self.replication_s = follower_session._BACKOFF_MS_MAX / 1000 + 4 * trip_s
         # There is one ISR change at a time, so another may come first. Each may wait for a tick.

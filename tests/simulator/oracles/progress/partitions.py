@@ -8,6 +8,7 @@ from typing import NamedTuple
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.controller.decisions.election import LiveBrokers
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from simulator.oracles.progress.bounds import Bounds
 from simulator.oracles.progress.controllers import ControllerProgress
@@ -92,12 +93,28 @@ class PartitionProgress:
 
     def _election(self, name: str, state: PartitionImage, image: MetadataImage) -> Wait:
         """A leader that has died is replaced when it is fenced, which has its own bound."""
-        if state.leader is None:
-            candidates = [each for each in state.isr or state.eligible_leader_replicas if image.is_active(each)]
-        else:
-            candidates = [state.leader]
-        ready_s = min(map(self._served_s, candidates), default=NEVER)
-        return Wait(33, f"nobody leads {name} in epoch {state.leader_epoch}", self._bounds.leader_s, ready_s)
+        what, bounds = f"nobody leads {name} in epoch {state.leader_epoch}", self._bounds
+        if state.leader is not None:
+            return Wait(33, what, bounds.leader_s, self._served_s(state.leader))
+        live = LiveBrokers.of(image)
+        candidates = [each for each in state.last_holders if each in live.active]
+        eligible = [each for each in candidates if each in state.eligible_leader_replicas]
+        if at_once := [each for each in eligible if not live.must_be_compared(each, state)]:
+            return Wait(33, what, bounds.leader_s, min(map(self._served_s, at_once)))
+        if not candidates or self._waits_without_limit(state):
+            return Wait(33, what, bounds.leader_s, NEVER)
+        if live.active.issuperset(state.replicas) and (all_s := self._served_s(*state.replicas)) != NEVER:
+            return Wait(33, f"{what}, though all its replicas are there", bounds.comparison_s, all_s)
+        is_eligible_away = len(eligible) < len(state.eligible_leader_replicas)
+        wait_s = bounds.recovery_grace_s if is_eligible_away else bounds.recovery_timeout_s
+        return Wait(33, what, len(state.replicas) * wait_s + bounds.comparison_s, min(map(self._served_s, candidates)))
+
+    def _waits_without_limit(self, state: PartitionImage) -> bool:
+        """True if the logs conflict, or a better one is away (rule 37). A run still has to heal in the end."""
+        key = (state.topic_id.bytes, state.partition)
+        servers = (node.server for node in self._world.controllers.values() if node.server is not None)
+        vacancies = (server._recovery._vacancies.get(key) for server in servers)
+        return any(each and each.wait and each.wait.limit_ms is None for each in vacancies)
 
     def _shrinks(self, name: str, state: PartitionImage, leader: LeaderState) -> Iterator[Wait]:
         for broker_id, follower in leader.followers.items():

@@ -119,6 +119,8 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "become_controller",
         "fence_brokers",
         "unfence_broker",
+        "elect_by_logs",
+        "depose_leaders",
         "controlled_shutdown",
         "alter_partition",
         "allocate_producer_ids",

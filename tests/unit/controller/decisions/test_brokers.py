@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from harness.compared_logs import compare_logs
 from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, check_round_trips, cluster_of
 from klamm.controller.decisions.decision_version import TRANSACTIONS_ANNOUNCED
 from klamm.proto import command_pb2 as pb
@@ -160,9 +161,11 @@ def test_rule_19_an_unclean_start_takes_it_out_of_the_elr_while_another_holds_th
     assert state_of(cluster) == (None, [], [2])
     cluster.unfence(1)
     assert state_of(cluster) == (None, [], [2])
-    cluster.register(2)  # the only one left: its page cache outlived kill -9
-    assert state_of(cluster) == (None, [], [2])
+    cluster.register(2)  # the only one left, and no better than the other until their logs are compared
+    assert state_of(cluster) == (None, [], [])
+    assert cluster.partition("a").evidence.last_known_elr == (1, 2)
     cluster.unfence(2)
+    compare_logs(cluster, {1: 5, 2: 6})
     assert state_of(cluster) == (2, [2], [])
 
 
@@ -173,6 +176,7 @@ def test_rule_19_a_clean_start_stays_eligible() -> None:
         cluster.fence(broker)
     cluster.register(1, previous_epoch=cluster.epoch(1))
     cluster.unfence(1)
+    compare_logs(cluster, {1: 5})
     assert state_of(cluster) == (1, [1], [2])
 
 
@@ -186,6 +190,7 @@ def test_rule_19_after_kill_9_on_a_machine_that_went_on_it_stays_eligible_and_le
     cluster.unfence(2)
     assert state_of(cluster) == (3, [3], [2])
     cluster.fence(3)  # for good
+    compare_logs(cluster, {2: 5})
     assert state_of(cluster) == (2, [2], [3])
 
 
@@ -200,6 +205,7 @@ def test_rule_19_who_lost_power_is_not_elected_while_those_that_were_killed_hold
     cluster.unfence(1)
     assert state_of(cluster) == (None, [], [3])
     cluster.unfence(3)
+    compare_logs(cluster, {1: 4, 3: 5})
     assert state_of(cluster) == (3, [3], [])
 
 
@@ -338,6 +344,7 @@ def test_an_unclean_topic_elects_whoever_is_there() -> None:
     cluster.create_topic("a", assignments=[[1, 2]], unclean_leader_election_enable="true")
     cluster.alter_isr("a", 0, [1])
     cluster.fence(1)
+    compare_logs(cluster, {2: 5})
     partition = cluster.partition("a")
     assert state_of(cluster) == (2, [2], [])
     assert partition.recovering

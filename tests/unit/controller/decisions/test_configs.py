@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from harness.compared_logs import compare_logs
 from harness.metadata_cluster import cluster_of
 from klamm.controller.decisions.configs import decide_incremental_alter_configs
 from klamm.controller.decisions.decision_version import THROTTLES_KNOWN
@@ -216,8 +217,10 @@ def test_unclean_election_enabled_brings_partitions_back() -> None:
     cluster.fence(1)
     assert cluster.partition("a").leader is None
     cluster.configure("a", unclean_leader_election_enable="true")
+    compare_logs(cluster, {2: 5})
     assert (cluster.partition("a").leader, cluster.partition("b").leader) == (2, None)
     cluster.configure(None, unclean_leader_election_enable="true")
+    compare_logs(cluster, {2: 5})
     assert cluster.partition("b").leader == 2
     assert cluster.partition("b").recovering
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from harness.compared_logs import compare_logs
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
@@ -104,6 +105,7 @@ def test_a_cancellation_that_would_lose_data_is_refused() -> None:
     assert "unclean" in outcome.error_message
     cluster.configure("a", unclean_leader_election_enable="true")
     assert cluster.reassign("a", 0, None).error_code == 0
+    compare_logs(cluster, {2: 5})
     assert cluster.partition("a").leader == 2
     assert cluster.partition("a").recovering
 
@@ -126,6 +128,7 @@ def test_an_unclean_election_of_all_that_it_waits_for_ends_a_reassignment() -> N
     cluster.reassign("m", 0, [3])
     assert cluster.partition("m").leader is None
     cluster.configure("m", unclean_leader_election_enable="true")
+    compare_logs(cluster, {3: 0})
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 
@@ -136,6 +139,7 @@ def test_a_source_that_dies_during_the_move_ends_it_where_unclean_elections_are_
     cluster.reassign("m", 0, [3])
     assert cluster.partition("m").leader == 1
     cluster.fence(1)
+    compare_logs(cluster, {3: 0})
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 

@@ -1,0 +1,1 @@
+"""Elections for which the metadata are not enough: the active controller goes by what the brokers tell it. Pure."""

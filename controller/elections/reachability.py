@@ -1,0 +1,55 @@
+"""Which brokers reach each other, and when a leader must give way to its followers because of that (rule 38).
+
+A follower that cannot connect to its leader probes it, and the other replicas, and says in its heartbeats who answered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from ...cluster.partition import PartitionImage
+from ...proto.identifiers import BrokerId
+from ..decisions.election import LiveBrokers
+
+
+class Reachability:
+    """What the brokers last said. Nothing is known of a pair that neither of them has probed."""
+
+    def __init__(self) -> None:
+        self._probes: dict[BrokerId, tuple[frozenset[int], frozenset[int]]] = {}  # reachable, unreachable
+        self.unreachable: frozenset[int] = frozenset()
+        """The brokers that some other one cannot reach."""
+
+    def reported(self, broker_id: BrokerId, reachable: Iterable[int], unreachable: Iterable[int]) -> bool:
+        """Takes the results of a broker's probes. Returns True if they differ from its last ones."""
+        probes = (frozenset(reachable), frozenset(unreachable))
+        if probes == self._probes.get(broker_id, (frozenset(), frozenset())):
+            return False
+        self._probes[broker_id] = probes
+        self.unreachable = frozenset().union(*(failed for _, failed in self._probes.values()))
+        return True
+
+    def cut_off_from(self, broker_id: int, among: Iterable[BrokerId]) -> list[BrokerId]:
+        """Those that cannot reach this broker."""
+        return [each for each in among if each in self._probes and broker_id in self._probes[each][1]]
+
+    def successors(
+        self, partition: PartitionImage, leader: BrokerId, live: LiveBrokers, min_insync_replicas: int
+    ) -> list[BrokerId]:
+        """The replicas that should lead in place of `leader`; empty if it should stay.
+
+        They have every committed record, and more replicas reach them than reach the leader, enough to commit. So the
+        leadership never goes back and forth while the network stays as it is.
+        """
+        followers = [each for each in partition.replicas if each != leader and each in live.active]
+        cut_off = self.cut_off_from(leader, followers)
+        with_leader = live.node_count([leader, *(each for each in followers if each not in cut_off)])
+        if with_leader >= max(min_insync_replicas, 2):
+            return []
+        return [
+            replica
+            for replica in cut_off
+            if (replica in partition.isr or replica in partition.eligible_leader_replicas)
+            and live.node_count([replica, *(each for each in cut_off if replica in self._probes[each][0])])
+            >= max(min_insync_replicas, 2)
+        ]
