@@ -158,6 +158,20 @@ class BrokerConfig:
         parse_int(minimum=1),
         "How often the broker checks for segments that retention has to delete.",
     )
+    scrub_bytes_per_second: int = setting(
+        "log.scrub.bytes.per.second",
+        4 << 20,
+        parse_int(minimum=0),
+        "How fast the broker reads its logs in the background to find damage, at most. Small batches and small files "
+        "are read more slowly. 0 turns that off.",
+    )
+    scrub_interval_ms: int = setting(
+        "log.scrub.interval.ms",
+        86_400_000,
+        parse_int(minimum=1),
+        "The longest pause between two rounds of that check. Below this limit, the pause is nine times as long as the "
+        "last round, and at least 20 seconds.",
+    )
     reserved_bytes: int | None = setting(
         "log.min.free.bytes",
         None,

@@ -300,6 +300,8 @@ class BrokerServer:
                 claim=claim,
                 config=LogManagerConfig(
                     retention_check_interval_ms=config.retention_check_interval_ms,
+                    scrub_bytes_per_second=config.scrub_bytes_per_second,
+                    scrub_interval_ms=config.scrub_interval_ms,
                     cleaner=config.log_cleaner,
                     reserved_bytes=config.reserved_bytes,
                     set_aside_bytes_max=config.set_aside_bytes_max,

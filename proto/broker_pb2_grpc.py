@@ -150,6 +150,11 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.FromString,
                 )
+        self.GiveUpDamaged = channel.unary_unary(
+                '/klamm.v1.Broker/GiveUpDamaged',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.GiveUpDamagedRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.GiveUpDamagedResponse.FromString,
+                )
         self.ListSetAside = channel.unary_unary(
                 '/klamm.v1.Broker/ListSetAside',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.ListSetAsideRequest.SerializeToString,
@@ -461,6 +466,13 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GiveUpDamaged(self, request, context):
+        """The leader makes empty offsets of the damaged records that no replica has whole.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListSetAside(self, request, context):
         """Records that this broker has kept instead of deleting them.
         """
@@ -761,6 +773,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.DescribeLogDirs,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.SerializeToString,
+            ),
+            'GiveUpDamaged': grpc.unary_unary_rpc_method_handler(
+                    servicer.GiveUpDamaged,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.GiveUpDamagedRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.GiveUpDamagedResponse.SerializeToString,
             ),
             'ListSetAside': grpc.unary_unary_rpc_method_handler(
                     servicer.ListSetAside,
@@ -1358,6 +1375,23 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DescribeLogDirs',
             klamm_dot_proto_dot_broker__pb2.DescribeLogDirsRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.DescribeLogDirsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def GiveUpDamaged(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/GiveUpDamaged',
+            klamm_dot_proto_dot_broker__pb2.GiveUpDamagedRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.GiveUpDamagedResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

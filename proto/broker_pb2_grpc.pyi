@@ -81,6 +81,8 @@ class BrokerStub:
     """Raises metadata.version after an upgrade of all nodes. There is no way back."""
     DescribeLogDirs: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]
     """The broker asked tells of its own logs only."""
+    GiveUpDamaged: _grpc.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]
+    """The leader makes empty offsets of the damaged records that no replica has whole."""
     ListSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]
@@ -164,6 +166,8 @@ class BrokerAsyncStub(BrokerStub):
     """Raises metadata.version after an upgrade of all nodes. There is no way back."""
     DescribeLogDirs: _aio.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]  # type: ignore[assignment]
     """The broker asked tells of its own logs only."""
+    GiveUpDamaged: _aio.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]  # type: ignore[assignment]
+    """The leader makes empty offsets of the damaged records that no replica has whole."""
     ListSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]  # type: ignore[assignment]
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]  # type: ignore[assignment]
@@ -406,6 +410,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.DescribeLogDirsResponse, _abc.Awaitable[_broker_pb2.DescribeLogDirsResponse]]:
         """The broker asked tells of its own logs only."""
+
+    @_abc_1.abstractmethod
+    def GiveUpDamaged(
+        self,
+        request: _broker_pb2.GiveUpDamagedRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.GiveUpDamagedResponse, _abc.Awaitable[_broker_pb2.GiveUpDamagedResponse]]:
+        """The leader makes empty offsets of the damaged records that no replica has whole."""
 
     @_abc_1.abstractmethod
     def ListSetAside(

@@ -64,6 +64,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a leader was chosen by comparing the logs"""
     SET_ASIDE_DROPPED: _ProblemKind.ValueType  # 80
     """records that were set aside as a precaution have made room for newer ones"""
+    RECORDS_GIVEN_UP: _ProblemKind.ValueType  # 96
+    """an operator has given up damaged offsets that no replica had"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
     """A number belongs to one kind for good. A reader that does not know a kind takes it for a fault."""
@@ -107,6 +109,8 @@ BEST_LOG_ELECTED: ProblemKind.ValueType  # 67
 """a leader was chosen by comparing the logs"""
 SET_ASIDE_DROPPED: ProblemKind.ValueType  # 80
 """records that were set aside as a precaution have made room for newer ones"""
+RECORDS_GIVEN_UP: ProblemKind.ValueType  # 96
+"""an operator has given up damaged offsets that no replica had"""
 Global___ProblemKind: _TypeAlias = ProblemKind  # noqa: Y015
 
 @_typing.final

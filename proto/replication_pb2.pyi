@@ -301,3 +301,90 @@ class HighWatermarksResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HighWatermarksResponse: _TypeAlias = HighWatermarksResponse  # noqa: Y015
+
+@_typing.final
+class FetchRangeRequest(_message.Message):
+    """A replica that has damaged batches asks another one for them. Neither has to lead, or to be in sync."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    offset: _builtins.int
+    end_offset: _builtins.int
+    """the first offset that is not wanted; with none wanted, it only asks for `is_whole`"""
+    epoch: _builtins.int
+    """the leader epoch at end_offset in the asker's log; -1: not known"""
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "end_offset", b"end_offset", "epoch", b"epoch", "offset", b"offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRangeRequest: _TypeAlias = FetchRangeRequest  # noqa: Y015
+
+@_typing.final
+class FetchRangeResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_CODE_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    NEXT_OFFSET_FIELD_NUMBER: _builtins.int
+    EPOCH_END_OFFSET_FIELD_NUMBER: _builtins.int
+    IS_WHOLE_FIELD_NUMBER: _builtins.int
+    OFFSET_GAPS_FIELD_NUMBER: _builtins.int
+    CLEANED_BY_FIELD_NUMBER: _builtins.int
+    CLEANED_BY_EPOCH_FIELD_NUMBER: _builtins.int
+    CLEANED_TO_FIELD_NUMBER: _builtins.int
+    error_code: _builtins.int
+    records: _builtins.bytes
+    """checked batches from the one with `offset` on; none: this replica lacks it"""
+    next_offset: _builtins.int
+    """without records: the next offset that this replica may have; -1: none"""
+    epoch_end_offset: _builtins.int
+    """where `epoch` ends in this log; -1: it has no such epoch"""
+    is_whole: _builtins.bool
+    """this replica knows of no damage in its log"""
+    offset_gaps: _builtins.bool
+    """this and the next two as in ReplicaPartitionData"""
+    cleaned_by: _builtins.int
+    cleaned_by_epoch: _builtins.int
+    cleaned_to: _builtins.int
+    """its compaction has processed everything below this"""
+    def __init__(
+        self,
+        *,
+        error_code: _builtins.int = ...,
+        records: _builtins.bytes = ...,
+        next_offset: _builtins.int = ...,
+        epoch_end_offset: _builtins.int = ...,
+        is_whole: _builtins.bool = ...,
+        offset_gaps: _builtins.bool = ...,
+        cleaned_by: _builtins.int = ...,
+        cleaned_by_epoch: _builtins.int = ...,
+        cleaned_to: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_whole", b"is_whole", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRangeResponse: _TypeAlias = FetchRangeResponse  # noqa: Y015

@@ -24,6 +24,11 @@ class ReplicationStub(object):
                 request_serializer=klamm_dot_proto_dot_replication__pb2.HighWatermarksRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_replication__pb2.HighWatermarksResponse.FromString,
                 )
+        self.FetchRange = channel.unary_unary(
+                '/klamm.v1.Replication/FetchRange',
+                request_serializer=klamm_dot_proto_dot_replication__pb2.FetchRangeRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_replication__pb2.FetchRangeResponse.FromString,
+                )
 
 
 class ReplicationServicer(object):
@@ -41,6 +46,12 @@ class ReplicationServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FetchRange(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicationServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -53,6 +64,11 @@ def add_ReplicationServicer_to_server(servicer, server):
                     servicer.HighWatermarks,
                     request_deserializer=klamm_dot_proto_dot_replication__pb2.HighWatermarksRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_replication__pb2.HighWatermarksResponse.SerializeToString,
+            ),
+            'FetchRange': grpc.unary_unary_rpc_method_handler(
+                    servicer.FetchRange,
+                    request_deserializer=klamm_dot_proto_dot_replication__pb2.FetchRangeRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_replication__pb2.FetchRangeResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -95,5 +111,22 @@ class Replication(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Replication/HighWatermarks',
             klamm_dot_proto_dot_replication__pb2.HighWatermarksRequest.SerializeToString,
             klamm_dot_proto_dot_replication__pb2.HighWatermarksResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def FetchRange(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Replication/FetchRange',
+            klamm_dot_proto_dot_replication__pb2.FetchRangeRequest.SerializeToString,
+            klamm_dot_proto_dot_replication__pb2.FetchRangeResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

@@ -38,12 +38,14 @@ class ReplicationStub:
     def __new__(cls, channel: _aio.Channel) -> ReplicationAsyncStub: ...
     Replicate: _grpc.StreamStreamMultiCallable[_replication_pb2.ReplicaFetchRequest, _replication_pb2.ReplicaFetchResponse]
     HighWatermarks: _grpc.UnaryUnaryMultiCallable[_replication_pb2.HighWatermarksRequest, _replication_pb2.HighWatermarksResponse]
+    FetchRange: _grpc.UnaryUnaryMultiCallable[_replication_pb2.FetchRangeRequest, _replication_pb2.FetchRangeResponse]
 
 @_typing.type_check_only
 class ReplicationAsyncStub(ReplicationStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Replicate: _aio.StreamStreamMultiCallable[_replication_pb2.ReplicaFetchRequest, _replication_pb2.ReplicaFetchResponse]  # type: ignore[assignment]
     HighWatermarks: _aio.UnaryUnaryMultiCallable[_replication_pb2.HighWatermarksRequest, _replication_pb2.HighWatermarksResponse]  # type: ignore[assignment]
+    FetchRange: _aio.UnaryUnaryMultiCallable[_replication_pb2.FetchRangeRequest, _replication_pb2.FetchRangeResponse]  # type: ignore[assignment]
 
 class ReplicationServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -59,5 +61,12 @@ class ReplicationServicer(metaclass=_abc_1.ABCMeta):
         request: _replication_pb2.HighWatermarksRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_replication_pb2.HighWatermarksResponse, _abc.Awaitable[_replication_pb2.HighWatermarksResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def FetchRange(
+        self,
+        request: _replication_pb2.FetchRangeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replication_pb2.FetchRangeResponse, _abc.Awaitable[_replication_pb2.FetchRangeResponse]]: ...
 
 def add_ReplicationServicer_to_server(servicer: ReplicationServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -97,6 +97,13 @@ class AbortedTransactions:
         self._write_if_possible(index)
         return index
 
+    def rebuild(self, base_offset: int) -> None:
+        """Makes the index of this segment again from the batches. :raises OSError: the disk failed."""
+        markers = list(self._find_markers(base_offset))
+        self.remove_between(base_offset, base_offset + 1)
+        for marker in markers:
+            self.add(base_offset, marker)
+
     # -- changes of the log
 
     def add(self, segment_base_offset: int, marker: AbortMarker) -> None:

@@ -1,14 +1,43 @@
 """What an open log knows about its own damage (rule 39): the one place where a damaged range is recorded.
 
 A damaged range lies inside the log. The log end is right, so the replica stays in sync and serves the rest, while
-`replication/repair/` fetches the range from another replica.
+`replication/repair/` fetches the range from another replica. Whoever meets something wrong calls `examine`, which
+checks the batches there and records what it finds.
+
+The ranges are kept with their segments, so they go when those are truncated or deleted. While there is damage, a small
+file tells the next start where to look, and that the snapshots and the indexes of aborted transactions are incomplete.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import logging
+import struct
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final, NamedTuple
 
+from crc32c import crc32c
+
+from ...cluster.process.file_system import read_file, remove_if_present, write_file_atomically
+from ...proto.identifiers import Offset
+from ...proto.records.batch import Buffer, batches
+from .epoch_cache import EpochCache
+from .errors import LogCorruptError, UnrepairableError
+from .log_storage import LogStorage
+from .offset_gaps import OffsetGaps
+from .segments.segment import Segment
+from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
+from .segments.segment_scan import SegmentScan, WholeBatch
+
+logger = logging.getLogger(__name__)
+
+DAMAGE_FILE: Final = "damaged-ranges"
+"""Numbers of 8 bytes: a CRC of the rest, `producers_unknown_from`, `aborts_unknown`, and an offset in each range, with
+its bits inverted if the range `hides_timestamps`."""
+_NONE: Final = -1
+_ANYWHERE: Final = 2**63 - 1
+_REMEMBERED_MAX: Final = 100
 
 
 class FoundDamage(NamedTuple):
@@ -27,10 +56,267 @@ class FoundDamage(NamedTuple):
 class LogDamage:
     """The damage of one log. It is true if there is any."""
 
-    def __init__(self, found: FoundDamage) -> None:
-        self.ranges = found.ranges
-        self.producers_unknown_from = found.producers_unknown_from
-        self.aborts_unknown = found.aborts_unknown
+    def __init__(
+        self,
+        storage: LogStorage,
+        segments: SegmentList,
+        epochs: EpochCache,
+        gaps: OffsetGaps,
+        bounds: Callable[[], tuple[Offset, Offset]],
+    ) -> None:
+        """`bounds` returns the log start and the log end."""
+        self._storage = storage
+        self._segments = segments
+        self._epochs = epochs
+        self._gaps = gaps
+        self._bounds = bounds
+        self.any = False  # checked at each read: if it is false, there is nothing
+        self.producers_unknown_from: int | None = None
+        self.aborts_unknown: tuple[int, int] | None = None
+        self.unrepairable: frozenset[DamagedRange] = frozenset()  # every other replica has said that it lacks these
+        self.on_found: Callable[[], None] | None = None
+        self._differing: list[Segment] = []
+        self._saved = b""
 
     def __bool__(self) -> bool:
-        return bool(self.ranges) or self.producers_unknown_from is not None or self.aborts_unknown is not None
+        return self.any and (bool(self.ranges) or self.lacks_state or bool(self.differing))
+
+    @property
+    def lacks_state(self) -> bool:
+        """True if the state of the producers, or the aborted transactions, must be rebuilt."""
+        return self.producers_unknown_from is not None or self.aborts_unknown is not None
+
+    @property
+    def ranges(self) -> tuple[DamagedRange, ...]:
+        """The ranges that reach past the log start, in order."""
+        if not self.any:
+            return ()
+        start = self._bounds()[0]
+        ranges = (each for segment in self._segments for each in segment.damage)
+        return tuple(each for each in ranges if each.end_offset > max(each.first_offset, start))
+
+    @property
+    def differing(self) -> list[Segment]:
+        """The segments whose files were deleted or replaced, and which the log can still read through a descriptor."""
+        self._differing = [segment for segment in self._differing if not segment.removed]
+        return self._differing
+
+    def at(self, offset: int) -> DamagedRange | None:
+        """Returns the range that holds `offset`."""
+        ranges = self._segments.containing(offset).damage
+        return next((each for each in ranges if each.first_offset <= offset < each.end_offset), None)
+
+    def hides_timestamps(self, damaged: DamagedRange) -> bool:
+        """True if no time index knows the batches of this range."""
+        return damaged.position == damaged.end_position or self._segments.containing(damaged.segment).lacks_timestamps
+
+    def repairable_from(self) -> int:
+        """Returns the first offset that waits for a repair; a very large one if there is none."""
+        waiting = (each.first_offset for each in self.ranges if each not in self.unrepairable)
+        return max(next(waiting, _ANYWHERE), self._bounds()[0])
+
+    # -- what cannot be served
+
+    def error(self, damaged: DamagedRange, offset: int) -> LogCorruptError:
+        """The error for a reader that needs `offset`."""
+        kind = UnrepairableError if damaged in self.unrepairable else LogCorruptError
+        path = self._segments.containing(damaged.segment).path
+        return kind(self._storage.topic_partition, path, Offset(offset), damaged.reason)
+
+    def state_error(self, *, is_read: bool = False) -> LogCorruptError:
+        """The error for a request that depends on state that must be rebuilt first. A producer may always try again."""
+        reason = "what is known of producers and transactions depends on the records there"
+        offset = next((each.first_offset for each in self.ranges), self._bounds()[0])
+        kind = UnrepairableError if is_read and self.unrepairable.intersection(self.ranges) else LogCorruptError
+        return kind(self._storage.topic_partition, self._storage.directory, Offset(offset), reason)
+
+    def check_outcomes(self, records: Buffer) -> None:
+        """For read_committed. :raises LogCorruptError: it is unknown whether a transaction in `records` was aborted."""
+        end = _ANYWHERE if self.producers_unknown_from is not None else (self.aborts_unknown or (0, 0))[1]
+        if end and any(header.is_transactional and header.base_offset < end for _, header in batches(records)):
+            raise self.state_error(is_read=True)
+
+    # -- finding
+
+    def examine(self, offset: int, span_bytes: int = 0) -> WholeBatch | None:
+        """Checks the batches that lead to `offset` and those in `span_bytes` after it, and records their damage.
+
+        Returns the first whole batch of that segment which does not end before `offset`, if there is one. A range that
+        proves whole is forgotten.
+
+        :raises OSError: the file cannot be read for another reason than damage.
+        """
+        segment = self._segments.containing(offset)
+        begin, first_offset = segment.anchor(offset)
+        scan = self.scan(segment, segment.indexed(begin, span_bytes) if self._gaps.allowed else None)
+        found: WholeBatch | None = None
+        ranges: list[DamagedRange] = []
+        end = _ANYWHERE
+        for item in scan.run(begin, first_offset):
+            if isinstance(item, DamagedRange):
+                ranges.append(item)
+            elif item.header.last_offset >= offset:
+                found = found or item
+                if item.position >= found.position + span_bytes:
+                    end = item.position + item.header.size_bytes
+                    break
+        if ranges or segment.damage:
+            # A range without bytes lies between two batches, so its offsets must decide.
+            before = [each for each in segment.damage if each.end_position <= begin and each.end_offset <= first_offset]
+            self.record(segment, [*before, *ranges, *(each for each in segment.damage if each.position >= end)])
+        return found
+
+    def scan(self, segment: Segment, indexed: dict[int, int] | None = None) -> SegmentScan:
+        """Returns a scan of this segment as it is now. It records nothing."""
+        return SegmentScan(
+            segment.pread,
+            segment.size,
+            base_offset=segment.base_offset,
+            end_offset=self.end_of(segment),
+            gaps=self._gaps.allowed,
+            epochs=self._epochs,
+            indexed=indexed,
+        )
+
+    def end_of(self, segment: Segment) -> int:
+        """Returns the offset where this segment should end."""
+        return self._bounds()[1] if segment is self._segments.active else self._segments.end_of(segment)
+
+    def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
+        """Sets the ranges of a segment."""
+        known = self.ranges
+        segment.damage = tuple(ranges)
+        self.any = self.any or bool(segment.damage)
+        new = [each for each in self.ranges if not any(_covers(old, each) for old in known)]
+        for each in new:
+            logger.error(
+                "log_damaged partition=%s path=%s first_offset=%d end_offset=%d position=%d reason=%s",
+                self._storage.topic_partition,
+                segment.path,
+                each.first_offset,
+                each.end_offset,
+                each.position,
+                each.reason,
+            )
+        self.save_if_possible()
+        if new and self.on_found is not None:
+            self.on_found()
+
+    def file_differs(self, segment: Segment) -> None:
+        """Notes that the file under the segment's name is not the one that the log uses."""
+        if segment not in self._differing:
+            logger.error("log_file_replaced partition=%s path=%s", self._storage.topic_partition, segment.path)
+            self._differing.append(segment)
+            self.any = True
+            if self.on_found is not None:
+                self.on_found()
+
+    def lose_state(self, producers_from: int | None = None, aborts: tuple[int, int] | None = None) -> None:
+        """Notes what must be rebuilt once no range is left; see `FoundDamage`. Call `save` before any file depends on
+        it.
+        """
+        if producers_from is not None:
+            known = self.producers_unknown_from
+            self.producers_unknown_from = producers_from if known is None else min(known, producers_from)
+        if aborts is not None:
+            first, end = self.aborts_unknown or aborts
+            self.aborts_unknown = min(first, aborts[0]), max(end, aborts[1])
+        if self.lacks_state:
+            self.any = True
+            if self.on_found is not None:
+                self.on_found()
+
+    def truncated_to(self, end_offset: int, snapshot_offset: int) -> None:
+        """Call this when the log was cut, before its state is rebuilt from the snapshot at `snapshot_offset`.
+
+        :raises OSError: the disk failed.
+        """
+        if not self.any:
+            return
+        segment = self._segments.active
+        segment.damage = tuple(replace(each, end_offset=min(each.end_offset, end_offset)) for each in segment.damage)
+        if any(each.end_offset > snapshot_offset for each in self.ranges):
+            self.lose_state(producers_from=snapshot_offset)
+            self.save()
+        self.save_if_possible()
+
+    def state_is_whole(self) -> None:
+        """Notes that the state was rebuilt and is on disk, or that the log was emptied."""
+        self.producers_unknown_from = self.aborts_unknown = None
+        self.save_if_possible()
+
+    # -- the file
+
+    def load(self, found: FoundDamage) -> None:
+        """Takes over what the loader has found, and what the last process knew. :raises OSError: the disk failed."""
+        if self._storage.file_system.status(self._path) is not None:
+            self._read()
+        self.lose_state(found.producers_unknown_from, found.aborts_unknown)
+        for each in found.ranges:
+            segment = self._segments.containing(each.segment)
+            segment.lacks_timestamps = True
+            others = [old for old in segment.damage if not _overlap(old, each)]
+            self.record(segment, sorted([*others, each], key=lambda damaged: damaged.first_offset))
+        self.save_if_possible()
+
+    @property
+    def _path(self) -> str:
+        return f"{self._storage.directory}/{DAMAGE_FILE}"
+
+    def _read(self) -> None:
+        try:
+            data = read_file(self._storage.file_system, self._path)
+        except OSError:
+            data = b""
+        count = len(data) // 8
+        numbers = struct.unpack_from(f">{count}q", data)
+        self._saved = data or b"unreadable"
+        if count < 4 or numbers[0] != crc32c(data[8:]):
+            self.lose_state(producers_from=0)
+            return
+        self.lose_state(
+            None if numbers[1] == _NONE else numbers[1], None if numbers[2] == _NONE else (numbers[2], numbers[3])
+        )
+        start, end = self._bounds()
+        for number in numbers[4:]:
+            offset = max(number, ~number)
+            if start <= offset < end:
+                self._segments.containing(offset).lacks_timestamps |= number < 0
+                self.examine(offset)
+
+    def save(self) -> None:
+        """Writes or removes the file, if it has changed. Blocks. :raises OSError: the disk failed."""
+        data = b""
+        if self.ranges or self.lacks_state:
+            producers = _NONE if self.producers_unknown_from is None else self.producers_unknown_from
+            numbers = [producers, *(self.aborts_unknown or (_NONE, _NONE))]
+            ranges = self.ranges[:_REMEMBERED_MAX]
+            numbers += [
+                ~(each.end_offset - 1) if self.hides_timestamps(each) else each.end_offset - 1 for each in ranges
+            ]
+            data = struct.pack(f">{len(numbers)}q", *numbers)
+            data = struct.pack(">q", crc32c(data)) + data
+        if data == self._saved or self._storage.closed:
+            return
+        file_system = self._storage.file_system
+        if data:
+            write_file_atomically(file_system, self._path, data)
+            file_system.sync_folder(self._storage.directory)
+        else:
+            remove_if_present(file_system, self._path)
+        self._saved = data
+
+    def save_if_possible(self) -> None:
+        """Like `save`, but a failure is only logged; the next change tries again."""
+        try:
+            self.save()
+        except OSError as error:
+            logger.warning("damage_file_not_written path=%s error=%s", self._path, error)
+
+
+def _covers(one: DamagedRange, other: DamagedRange) -> bool:
+    return one.first_offset <= other.first_offset and other.end_offset <= one.end_offset
+
+
+def _overlap(one: DamagedRange, other: DamagedRange) -> bool:
+    return one.first_offset < other.end_offset and other.first_offset < one.end_offset

@@ -1,7 +1,8 @@
 """What can go wrong with a log on disk, beyond the errors that Kafka's protocol names.
 
 KafkaStorageError                (proto/errors.py) the disk failed; another replica will lead
-+-- LogCorruptError              a batch was damaged after it was written; this replica must refetch it
++-- LogCorruptError              the request needs a damaged range, which is being repaired; the log serves the rest
+|   +-- UnrepairableError        no replica has that range
 +-- DescriptorsExhaustedError    no file could be opened; nothing was changed, and the call can be retried
 +-- DiskFullError                there is no space for more records; the log is intact and can be read
 LogDirectoryError                this process cannot use the data folder at all; the node must not start
@@ -13,7 +14,7 @@ from __future__ import annotations
 
 import errno
 
-from ...proto.errors import KafkaStorageError
+from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
 
 
@@ -26,6 +27,12 @@ class LogCorruptError(KafkaStorageError):
         self.path = path
         self.offset = offset
         self.reason = reason
+
+
+class UnrepairableError(LogCorruptError):
+    """No replica has a whole copy. Consumers get CORRUPT_MESSAGE, which they report instead of trying again."""
+
+    error_code = ErrorCode.CORRUPT_MESSAGE
 
 
 class DescriptorsExhaustedError(KafkaStorageError):

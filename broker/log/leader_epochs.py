@@ -8,10 +8,11 @@ epochs beyond either end of the log, and removes them again.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 
 from ...proto.identifiers import LeaderEpoch, Offset
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, overwrite_epochs, write_epochs
-from .epoch_cache import EpochCache
+from .epoch_cache import EpochCache, EpochEntry
 from .flusher import Flusher
 from .log_storage import LogStorage
 
@@ -49,6 +50,15 @@ class LeaderEpochs:
                 for entry in before:
                     self._cache.assign(*entry)
                 raise
+        self.latest = self._cache.latest_epoch
+
+    def replace(self, entries: Sequence[EpochEntry]) -> None:
+        """Takes these entries, which repaired batches have shown. :raises OSError: the disk failed."""
+        self._cache.clear()
+        for entry in entries:
+            self._cache.assign(*entry)
+        self._is_owed, self.latest = True, None
+        self._write(sync=True)
         self.latest = self._cache.latest_epoch
 
     def truncate_from_end(self, end_offset: Offset) -> None:

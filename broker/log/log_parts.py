@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ...proto.identifiers import Offset
 from .aborted_transactions import AbortedTransactions
 from .damage import FoundDamage
 from .epoch_cache import EpochCache
+from .leader_epochs import LeaderEpochs
+from .log_reader import LogReader
 from .offset_gaps import OffsetGaps
+from .old_segments import OldSegments
 from .producer_snapshots import ProducerSnapshots
 from .producer_state import ProducerStates
+from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .start_mark import StartMark
 
@@ -41,3 +46,13 @@ class LogParts(NamedTuple):
     epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync
     start_mark: StartMark | None = None  # None: the log is new
     damage: FoundDamage = FoundDamage()
+
+
+class LogInternals(NamedTuple):
+    """The parts of an open log that a repair changes."""
+
+    reader: LogReader
+    old_segments: OldSegments
+    epochs: LeaderEpochs
+    snapshots: ProducerSnapshots
+    roll: Callable[[int, int], Segment]  # takes the base offset and the time

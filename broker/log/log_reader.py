@@ -1,4 +1,8 @@
-"""Reads a log: finds an offset or a timestamp, and returns whole, checked batches."""
+"""Reads a log: finds an offset or a timestamp, and returns whole, checked batches.
+
+The usual way trusts the index and the headers on the way, and checks the batches that it returns. Whenever something
+does not fit, and before a gap is passed, `LogDamage.examine` decides whether there is damage (rule 39).
+"""
 
 from __future__ import annotations
 
@@ -6,18 +10,25 @@ import logging
 from functools import partial
 from typing import Final
 
+from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
-from ...proto.records.batch import Buffer
+from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header
+from .damage import DamagedRange, LogDamage
 from .epoch_cache import EpochCache
-from .errors import CorruptFileError, DamagedBatchError, LogCorruptError
+from .errors import CorruptFileError, DamagedBatchError
 from .offset_gaps import OffsetGaps
 from .segments.batch_run import Trimmed, trim_run
 from .segments.batch_time import FindFirst
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
+from .segments.segment_scan import is_damage
 
 logger = logging.getLogger(__name__)
 
+_EXAMINED_BYTES: Final = 1 << 20
+"""A search for an offset reads this far ahead, so an error of the disk may come from there."""
+_USUAL_BATCH_BYTES: Final = 16 << 20
+"""A longer batch is read only after its length was checked."""
 _HINTS_MAX: Final = 32
 _INDEXED_MAX: Final = 4
 """A continuous reader needs an index only at the start of a segment, so few indexes are used twice."""
@@ -38,8 +49,14 @@ class LogReader:
     """
 
     def __init__(
-        self, topic_partition: TopicPartition, segments: SegmentList, epoch_cache: EpochCache, gaps: OffsetGaps
+        self,
+        topic_partition: TopicPartition,
+        segments: SegmentList,
+        epoch_cache: EpochCache,
+        gaps: OffsetGaps,
+        damage: LogDamage,
     ) -> None:
+        self._damage = damage
         self._topic_partition = topic_partition
         self._segments = segments
         self._epoch_cache = epoch_cache
@@ -48,16 +65,40 @@ class LogReader:
         self._last_read: tuple[int, tuple[Segment, int] | None] = (-1, None)  # the offset, and its hint
         # Segments with recently used indexes, the latest last. True: used since the last `release_indexes`.
         self._indexed: dict[Segment, bool] = {}
-        self._damaged: set[Segment] = set()  # segments where rebuilding the indexes did not help
 
     def forget_positions(self) -> None:
         """Call this when segments are truncated or removed."""
         self._hints.clear()
         self._last_read = (-1, None)
-        self._damaged.clear()
 
     def read(self, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool, *, log_end_offset: int) -> Buffer:
         """See `PartitionLog.view`; `offset` is in the log and below `end_offset`. :raises OSError: the disk failed."""
+        if self._damage.any:
+            self._refuse_if_damaged(offset)
+        try:
+            return self._read(offset, max_bytes, end_offset, min_one_batch, log_end_offset, False)
+        except DamagedBatchError:
+            self._damage.examine(offset, max_bytes)
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            self._damage.examine(offset, max_bytes)
+        self.forget_positions()
+        self._refuse_if_damaged(offset)
+        try:
+            return self._read(offset, max_bytes, end_offset, min_one_batch, log_end_offset, True)
+        except DamagedBatchError as error:
+            raise KafkaStorageError(f"{self._topic_partition}: reads at offset {offset} disagree: {error}") from error
+
+    def _refuse_if_damaged(self, offset: int) -> None:
+        damaged = self._damage.at(offset)
+        if damaged is not None:
+            raise self._damage.error(damaged, offset)
+
+    def _read(
+        self, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool, log_end_offset: int, is_examined: bool
+    ) -> Buffer:
+        """:raises DamagedBatchError: something does not fit."""
         hint = self._hints.pop(offset, None)
         if hint is not None:
             self._last_read = (offset, hint)
@@ -68,7 +109,7 @@ class LogReader:
             base_offset = offset
         else:
             segment, position, base_offset = self.locate(offset)
-        size_left = segment.size - position
+        size_left = (segment.whole_until(position) if segment.damage else segment.size) - position
         data = segment.pread(position, min(max(max_bytes, 0), size_left))
 
         def trim() -> Trimmed:
@@ -85,18 +126,44 @@ class LogReader:
 
         trimmed = trim()
         while not trimmed.end and trimmed.bytes_missing and min_one_batch:
+            if trimmed.bytes_missing > _USUAL_BATCH_BYTES and not is_examined:
+                raise DamagedBatchError("its length is unusual")
             more = segment.pread(position + len(data), trimmed.bytes_missing)
             if not more:
-                raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), "the file was cut short")
+                raise DamagedBatchError("the file was cut short")
             data += more
             trimmed = trim()
         if trimmed.flaw and trimmed.end == trimmed.start:
-            raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), trimmed.flaw)
+            raise DamagedBatchError(trimmed.flaw)
+        if self._gaps.allowed and not is_examined and self._has_doubtful_offsets(segment, position, data, trimmed):
+            raise DamagedBatchError("a base offset is in doubt")
         if trimmed.end > trimmed.start:
             self._remember(trimmed.next_offset, segment, position + trimmed.end)
         elif base_offset == offset:
             self._remember(offset, segment, position)
         return _part(data, trimmed.start, trimmed.end)
+
+    def _has_doubtful_offsets(self, segment: Segment, position: int, data: bytes, trimmed: Trimmed) -> bool:
+        """In a compacted log, only the index and the next batch show that a base offset is too high."""
+        end = position + trimmed.end
+        if trimmed.end == trimmed.start:
+            return False
+        if trimmed.flaw:
+            return True
+        if end == segment.size:
+            if trimmed.next_offset != self._damage.end_of(segment):
+                return True
+        elif end != segment.whole_until(position):
+            following = data[trimmed.end : trimmed.end + 8]
+            if len(following) < 8:
+                following = segment.pread(end, 8)
+            if int.from_bytes(following, "big", signed=True) < trimmed.next_offset:
+                return True
+        self._use_indexes(segment)
+        for at, last_offset in segment.indexed(position, trimmed.end).items():
+            if position <= at <= end - HEADER_SIZE and parse_header(data, at - position).last_offset != last_offset:
+                return True
+        return False
 
     def _remember(self, next_offset: int, segment: Segment, position: int) -> None:
         hints = self._hints
@@ -108,47 +175,57 @@ class LogReader:
         """Returns (segment, position, base offset) of the batch that holds `offset`, or of the next one after a gap.
         Rebuilds the index if it is wrong.
 
-        :raises LogCorruptError: the way there is damaged. :raises OSError: the disk failed.
+        :raises LogCorruptError: `offset` is in a damaged range. :raises OSError: the disk failed.
         """
         for segment in self._segments.from_offset(offset):
+            offset = max(offset, segment.base_offset)
             found = self._locate_in(segment, offset)
+            self._refuse_if_damaged(offset)
             if found is not None:
                 return segment, *found
-            if not self._gaps.allowed:
-                break
-        raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), "the segment ends before it")
+        raise KafkaStorageError(f"{self._topic_partition}: there is no batch at offset {offset}")
 
     def locate_cut(self, offset: int) -> tuple[Segment, int, int]:
         """Returns (segment, position, base offset) of the first batch that a truncation to `offset` removes from the
-        last remaining segment. If it removes none there, the position is the end of the segment.
+        last remaining segment. If it removes none there, the position is the end of the segment. Within a damaged
+        range, that is where the range ends, and `offset` itself.
 
-        :raises LogCorruptError: the way there is damaged. :raises OSError: the disk failed.
+        :raises OSError: the disk failed.
         """
         segment = self._segments.containing(offset)
-        self._load_indexes(segment)  # both are truncated with the file, and that must not fail half-way
-        found = self._locate_in(segment, offset)
-        if found is None:
-            if not self._gaps.allowed:
-                raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), "the segment ends before it")
-            found = segment.size, offset
-        return segment, *found
+        self.load_indexes(segment)  # both are truncated with the file, and that must not fail half-way
+        self._locate_in(segment, offset)  # rebuilds an index that is wrong there
+        whole = self._damage.examine(offset)
+        damaged = self._damage.at(offset)
+        if damaged is not None:
+            return segment, damaged.position if offset == damaged.first_offset else damaged.end_position, offset
+        if whole is None:
+            return segment, segment.size, offset
+        return segment, whole.position, whole.header.base_offset
 
     def _locate_in(self, segment: Segment, offset: int) -> tuple[int, int] | None:
+        """The result means nothing if `offset` is in a damaged range afterwards."""
         self._use_indexes(segment)
+        span_bytes, index_error = 0, ""
         try:
-            return segment.locate(offset, self._gaps)
+            found = segment.locate(offset, self._gaps)
+            if found is not None and found[1] <= offset:
+                return found
         except CorruptFileError as error:
-            # Reading everything once more would not help.
-            if isinstance(error, DamagedBatchError) or segment in self._damaged:
-                raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), str(error)) from error
-            self._rebuild_indexes(segment, error)
-            try:
-                return segment.locate(offset, self._gaps)
-            except CorruptFileError as second:
-                self._damaged.add(segment)
-                raise LogCorruptError(self._topic_partition, segment.path, Offset(offset), str(second)) from second
+            index_error = "" if isinstance(error, DamagedBatchError) else str(error)
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            span_bytes = _EXAMINED_BYTES
+        known = segment.damage
+        whole = self._damage.examine(offset, span_bytes)
+        if span_bytes:
+            self.load_indexes(segment)
+        elif index_error and segment.damage == known:
+            self.rebuild_indexes(segment, index_error)
+        return None if whole is None else (whole.position, whole.header.base_offset)
 
-    def _load_indexes(self, segment: Segment) -> None:
+    def load_indexes(self, segment: Segment) -> None:
         """Loads both indexes, and rebuilds them if a file was damaged after the last check.
 
         :raises OSError: the disk failed.
@@ -156,12 +233,19 @@ class LogReader:
         self._use_indexes(segment)
         try:
             segment.load_indexes()
-        except CorruptFileError as error:
-            self._rebuild_indexes(segment, error)
+        except (CorruptFileError, OSError) as error:
+            if isinstance(error, OSError) and not is_damage(error):
+                raise
+            self.rebuild_indexes(segment, str(error))
 
-    def _rebuild_indexes(self, segment: Segment, error: CorruptFileError) -> None:
-        logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._topic_partition, segment.path, error)
+    def rebuild_indexes(self, segment: Segment, reason: str) -> None:
+        """Makes both indexes again from the batches. :raises OSError: the disk failed."""
+        logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._topic_partition, segment.path, reason)
         segment.rebuild_indexes(self._gaps)
+
+    def is_reading(self, segment: Segment) -> bool:
+        """True if a reader has used this segment lately."""
+        return segment in self._indexed or any(hinted is segment for hinted, _ in self._hints.values())
 
     def _use_indexes(self, segment: Segment) -> None:
         """Frees the indexes of another segment in return, but never the active one: the next append needs them."""
@@ -186,7 +270,7 @@ class LogReader:
     def newest_batch_from(self, start: Offset) -> int:
         """Returns the newest timestamp of all batches that begin at or after `start`; -1 if none has one."""
         first, *others = self._segments.from_offset(start)
-        self._load_indexes(first)
+        self.load_indexes(first)
         headers = first.headers(first.position_before(start))
         newest = [header.newest_timestamp for _, header in headers if header.base_offset >= start]
         return max([-1, *newest, *(segment.largest[0] for segment in others)])
@@ -198,12 +282,31 @@ class LogReader:
 
         `find_first` searches batches that may hold it. Its errors are passed on.
         """
+        found = self._search(timestamp_ms, start, end, find_first)
+        self._refuse_if_hidden_below(end if found is None else found[1], start)
+        return found
+
+    def _refuse_if_hidden_below(self, offset: int, start: int) -> None:
+        """A range with unknown timestamps may hold a better answer."""
+        for damaged in self._damage.ranges:
+            if damaged.first_offset < offset and self._damage.hides_timestamps(damaged):
+                raise self._damage.error(damaged, max(damaged.first_offset, start))
+
+    def _search(
+        self, timestamp_ms: int, start: Offset, end: Offset, find_first: FindFirst
+    ) -> tuple[int, Offset] | None:
         for segment in self._segments:
             if segment.largest[0] < timestamp_ms:
                 continue
-            self._load_indexes(segment)
-            position = segment.position_before(max(segment.time_index.lookup(timestamp_ms), start))
-            for _, header in segment.headers(position):
+            self.load_indexes(segment)
+            lowest = max(segment.time_index.lookup(timestamp_ms), start)
+            for item in self._damage.scan(segment).run(*segment.anchor(lowest)):
+                if isinstance(item, DamagedRange):
+                    if item.end_offset > lowest:
+                        self._damage.examine(max(item.first_offset, lowest))
+                        self._refuse_if_damaged(max(item.first_offset, lowest))
+                    continue
+                header = item.header
                 if header.newest_timestamp >= timestamp_ms and header.last_offset >= start:
                     offset = max(header.base_offset, start)
                     found = find_first(header, partial(self._read_one, offset, end), timestamp_ms, start)
@@ -224,6 +327,7 @@ class LogReader:
                 if newer is None:
                     break
                 found = newer
+        self._refuse_if_hidden_below(end, start)
         return found
 
     def _read_one(self, offset: int, end_offset: int) -> bytes:

@@ -36,13 +36,13 @@ from ...proto.records.batch import (
 )
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
 from .damage import LogDamage
-from .errors import CorruptFileError, LogCorruptError
+from .errors import CorruptFileError
 from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
 from .leader_epochs import LeaderEpochs
 from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for those who append
-from .log_parts import LogParts
+from .log_parts import LogInternals, LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
 from .offset_gaps import OffsetGaps, lacks_records
@@ -83,7 +83,9 @@ class PartitionLog:
         # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
         # the log end up to it were committed, and only other replicas can have them (rule 40).
         self.missing_up_to = Offset(0)
-        self.damage = LogDamage(parts.damage)
+        self.damage = LogDamage(
+            storage, parts.segments, parts.epoch_cache, parts.gaps, lambda: (self.log_start_offset, self.log_end_offset)
+        )
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
         self.cleaned_to = Offset(0)
@@ -100,7 +102,7 @@ class PartitionLog:
         self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
         self._segments = parts.segments
         self._gaps = parts.gaps
-        self._reader = LogReader(self.topic_partition, parts.segments, parts.epoch_cache, parts.gaps)
+        self._reader = LogReader(self.topic_partition, parts.segments, parts.epoch_cache, parts.gaps, self.damage)
         self._snapshots = parts.snapshots
         self._old_segments = OldSegments(storage, parts.segments, self._reader, parts.snapshots, parts.aborted)
         self._roller = SegmentRoller(storage, parts.segments, parts.snapshots)
@@ -155,6 +157,11 @@ class PartitionLog:
         return self._segments
 
     @property
+    def internals(self) -> LogInternals:
+        """For `LogRepair` alone."""
+        return LogInternals(self._reader, self._old_segments, self._epochs, self._snapshots, self._roll)
+
+    @property
     def segment_count(self) -> int:
         return len(self._segments)
 
@@ -184,6 +191,8 @@ class PartitionLog:
             header = parse_header(batch)
         has_producer = header.producer_id >= 0
         is_marker = has_producer and header.is_control
+        if has_producer and self.damage.producers_unknown_from is not None:
+            raise self.damage.state_error()
         if has_producer and not is_marker:
             duplicate = None
             if is_own_state:
@@ -236,6 +245,8 @@ class PartitionLog:
         :raises InvalidProducerEpochError, TransactionCoordinatorFencedError: see `ProducerStates.check_marker`.
         :raises KafkaStorageError: the disk failed; nothing was appended.
         """
+        if self.damage.producers_unknown_from is not None:
+            raise self.damage.state_error()
         if self.producer_states.check_marker(marker, transaction_version):
             last_offset = Offset(self.log_end_offset - 1)
             return AppendedBatch(last_offset, last_offset, True, None)
@@ -428,7 +439,7 @@ class PartitionLog:
         The result may be a slice of a buffer up to twice its size, which it keeps in memory.
 
         :raises OffsetOutOfRangeError: `offset` is below the log start or past the log end.
-        :raises LogCorruptError: the batch at `offset` is damaged. (Intact batches before a damaged one are returned.)
+        :raises LogCorruptError: `offset` is in a damaged range. (Whole batches before one are returned.)
         :raises KafkaStorageError: the disk failed.
         """
         if not self.log_start_offset <= offset <= self.log_end_offset:
@@ -465,6 +476,18 @@ class PartitionLog:
             return self._reader.newest_record(self.log_start_offset, self.log_end_offset, find_first)
         except OSError as error:
             raise self.storage.error("look-up by timestamp failed", error) from error
+
+    def check_indexes(self, segment: Segment, *, is_wrong: bool) -> None:
+        """For the scrub, which has compared the offset index with the batches. :raises OSError: the disk failed."""
+        if is_wrong:
+            self._reader.rebuild_indexes(segment, "it does not fit the batches")
+            segment.maybe_write_indexes(final=segment is not self._segments.active)
+        if segment is not self._segments.active and not self._reader.is_reading(segment):
+            segment.unload_indexes()
+
+    def is_being_read(self, segment: Segment) -> bool:
+        """True if a consumer or a follower has read this segment lately."""
+        return self._reader.is_reading(segment)
 
     def release_indexes(self) -> None:
         """Frees the memory of indexes that were not used since the last call. Call it every few minutes."""
@@ -510,7 +533,7 @@ class PartitionLog:
                 self._restart_at(offset)
             else:
                 self._truncate_to(offset)
-        except (OSError, LogCorruptError) as error:
+        except (OSError, CorruptFileError) as error:
             self.storage.fail(f"truncation to {offset} failed: {error}")
             raise KafkaStorageError(f"{self.topic_partition}: truncation to {offset} failed: {error}") from error
 
@@ -518,7 +541,7 @@ class PartitionLog:
         self._reader.forget_positions()
         segment, position, base_offset = self._reader.locate_cut(offset)
         end_offset = Offset(base_offset)
-        if self._gaps.allowed:
+        if self._gaps.allowed and self.damage.at(base_offset - 1) is None:
             # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
         vouched_for, log_start_offset = self._flusher.recovery_point, self.log_start_offset
@@ -540,17 +563,21 @@ class PartitionLog:
         self.log_end_offset = end_offset
         self.log_start_offset = min(self.log_start_offset, end_offset)
         self._epochs.truncate_from_end(end_offset)
+        self.damage.truncated_to(end_offset, self._snapshots.latest_up_to(end_offset))
         self.aborted.truncate_to(end_offset)
         self.producer_states = self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)
         self._flush_at = self._next_flush_offset()
-        self._uncleaned_from(end_offset)
+        self.uncleaned_from(end_offset)
+        if segment.damage and segment.damage[-1].end_offset == end_offset:
+            self._roll(end_offset, 0)  # the name of the next segment tells a restart where the range ends
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
 
     def _lower_checkpoints(self) -> None:
         if self.lower_checkpoints is not None:
             self.lower_checkpoints(self)
 
-    def _uncleaned_from(self, offset: Offset) -> None:
+    def uncleaned_from(self, offset: Offset) -> None:
+        """Has compaction process the log again from `offset` on. Blocks. :raises OSError: the disk failed."""
         if offset < self.cleaned_to:
             self.cleaned_to = offset
             self._owes_cleaned_to = True
@@ -601,10 +628,11 @@ class PartitionLog:
         self._lower_checkpoints()  # a full disk has space now; this must succeed before anything is copied
         self.producer_states.clear(offset)
         self._epochs.clear()
+        self.damage.state_is_whole()
         self._gaps.log_was_emptied()
         self.cleaned_by = Offset(0)
         self._flush_at = self._next_flush_offset()
-        self._uncleaned_from(Offset(0))
+        self.uncleaned_from(Offset(0))
         logger.info("log_restarted partition=%s start_offset=%d", self.topic_partition, offset)
 
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
@@ -648,6 +676,8 @@ class PartitionLog:
     def _count_deletable(self, now_ms: int | None, high_watermark: Offset) -> int:
         if not self.applies_retention:
             return self._old_segments.count_below(min(self.log_start_offset, high_watermark), self.log_end_offset)
+        # The age of damaged records is unknown, and other replicas would follow this log start.
+        high_watermark = Offset(min(high_watermark, self.damage.repairable_from()))
         return self._old_segments.count_deletable(
             self.config, now_ms, self.log_start_offset, self.log_end_offset, high_watermark
         )
@@ -699,6 +729,8 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed; see `OldSegments.replace`.
         """
         if self.closed or self.failure is not None or truncations != self.truncations or not self.config.compacted:
+            return False
+        if self.damage:
             return False
         new.adopt(self.storage.pool)
         return await self._old_segments.replace(old, new)

@@ -54,6 +54,11 @@ class ProducerSnapshots:
         """True if the latest snapshot is at `offset`, and on disk."""
         return self._offsets[-1:] == [offset] and offset not in self._unsynced
 
+    def latest_up_to(self, offset: int) -> int:
+        """Returns the offset of the latest snapshot at or before `offset`; 0 if there is none."""
+        index = bisect_right(self._offsets, offset)
+        return self._offsets[index - 1] if index else 0
+
     def path(self, offset: int) -> str:
         """Returns the path of the snapshot at `offset`."""
         return f"{self._folder}/{file_name(offset, SNAPSHOT_SUFFIX)}"

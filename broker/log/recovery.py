@@ -7,8 +7,7 @@ for its offset. The log is cut before the first batch that does not. Then the in
 cache are rebuilt from the rest.
 
 Everything below the recovery point was synced, and recovery does not cut it. An error there means that the disk damaged
-it. `PartitionLog.read` detects that when it reads the batch, and the replica is fetched again while others have the
-data.
+it. `PartitionLog.read` detects that when it reads the batch, and it is fetched from another replica (rule 39).
 """
 
 from __future__ import annotations
@@ -105,11 +104,13 @@ def load_log(
     # Several threads load logs, but only the event loop's thread may close files that belong to `pool`.
     loader = _Loader(file_system, DescriptorPool(_OPEN_WHILE_LOADING), place, config, now_ms)
     parts = loader.load(clean, recovery_point, log_start_offset)
+    storage = LogStorage(place.topic_partition, place.directory, file_system, pool)
+    log = PartitionLog(storage, place.topic_id, config, parts)
+    log.damage.load(parts.damage)
     for segment in parts.segments:
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)
-    storage = LogStorage(place.topic_partition, place.directory, file_system, pool)
-    return PartitionLog(storage, place.topic_id, config, parts)
+    return log
 
 
 class _Loader:

@@ -1,17 +1,61 @@
-"""Reads a whole log to find damage before a reader does (rule 39)."""
+"""Reads a log to find damage before a reader does (rule 39).
+
+A thread reads the files under their names, a little at a time, so the event loop never waits for the disk. What it
+finds is only a suspicion, because the log may have changed: `LogDamage.examine` decides. That reads through the log's
+own descriptor, so if it finds nothing, the file under the name is no longer the one that the log uses.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import logging
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import aclosing
+from functools import partial
+from typing import Final, NamedTuple
 
-from .damage import DamagedRange
+from ...cluster.process.file_system import FileSystem
+from ...proto.transport.shielding import to_the_end
+from .epoch_cache import EpochCache
 from .partition_log import PartitionLog
-from .segments.segment_scan import SegmentScan
+from .segments.segment import Segment
+from .segments.segment_scan import DamagedRange, SegmentScan, WholeBatch
+
+logger = logging.getLogger(__name__)
+
+_STEP_BYTES: Final = 1 << 20
+_BATCH_WEIGHT: Final = 4096
+"""Added to the size of each batch: to check a batch costs as much processor time as this many bytes do."""
+_STEP_WEIGHT: Final = 128 << 10
+"""The same for a step."""
+
+
+class ScrubStep(NamedTuple):
+    """A part of a log has been checked."""
+
+    next_offset: int
+    size_bytes: int
+    weight: int  # the size, and more for small batches and small files
+    damaged: tuple[DamagedRange, ...]
+
+
+class _Checked(NamedTuple):
+    """What the thread has seen in one step."""
+
+    position: int
+    next_offset: int
+    batch_count: int
+    suspects: list[DamagedRange]
+    is_index_wrong: bool
+    is_last: bool
 
 
 async def scrub_log(
-    log: PartitionLog, on_progress: Callable[[int, int], None] | None = None
+    log: PartitionLog,
+    on_progress: Callable[[int, int], None] | None = None,
+    *,
+    first_offset: int = 0,
+    end_offset: int | None = None,
 ) -> tuple[DamagedRange, ...]:
     """Checks every batch of the log now, without a limit on the rate, and lets other tasks run in between.
 
@@ -20,26 +64,136 @@ async def scrub_log(
 
     :raises KafkaStorageError: the files cannot be read for another reason than damage.
     """
-    found: list[DamagedRange] = []
+    found: dict[DamagedRange, None] = {}
     done, total = 0, log.size_bytes
-    for segment, end in zip(tuple(log.segments), log.segments.ends(log.log_end_offset), strict=True):
-        if log.closed or segment.removed:
-            continue
-        end_offset = log.log_end_offset if segment is log.segments.active else end
-        scan = SegmentScan(
-            segment.pread,
-            segment.size,
-            base_offset=segment.base_offset,
-            end_offset=end_offset,
-            gaps=log.offset_gaps.allowed,
-            epochs=log.epoch_cache,
-        )
-        try:
-            found += [each for each in scan.run() if isinstance(each, DamagedRange)]
-        except OSError as error:
-            raise log.storage.error("cannot check the log", error) from error
-        done += segment.size
-        if on_progress is not None:
-            on_progress(min(done, total), total)
-        await asyncio.sleep(0)
+    async with aclosing(scrub_steps(log, first_offset, end_offset)) as steps:
+        async for step in steps:
+            found.update(dict.fromkeys(step.damaged))
+            done += step.size_bytes
+            if on_progress is not None:
+                on_progress(min(done, total), total)
+            await asyncio.sleep(0)
+    if on_progress is not None and done < total:
+        on_progress(total, total)
     return tuple(found)
+
+
+async def scrub_steps(
+    log: PartitionLog, offset: int = 0, end_offset: int | None = None
+) -> AsyncGenerator[ScrubStep, None]:
+    """Checks the log from `offset` up to `end_offset`, or to where it ends now. The caller may pause between the steps.
+
+    :raises KafkaStorageError: as `scrub_log`.
+    """
+    end_offset = log.log_end_offset if end_offset is None else end_offset
+    try:
+        while not log.closed and log.failure is None:
+            offset = max(offset, log.log_start_offset)
+            if offset >= min(end_offset, log.log_end_offset):
+                return
+            async with aclosing(_steps_in(log, log.segments.containing(offset), offset)) as steps:
+                async for step in steps:
+                    offset = max(offset, step.next_offset)
+                    yield step
+                    if offset >= end_offset:
+                        return
+    except OSError as error:
+        if not log.closed:
+            raise log.storage.error("the log cannot be checked", error) from error
+
+
+async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep, None]:
+    """Checks one segment from `offset` on. Ends early if the segment has changed."""
+    truncations, end_offset = log.truncations, log.damage.end_of(segment)
+    position, expected = (0, segment.base_offset) if offset == segment.base_offset else segment.anchor(offset)
+    indexed: dict[int, int] = {}
+    is_cold = segment is not log.segments.active and not log.is_being_read(segment)
+    scan = SegmentScan(
+        partial(_pread, log.storage.file_system, segment, is_cold),
+        segment.size,
+        base_offset=segment.base_offset,
+        end_offset=end_offset,
+        gaps=log.offset_gaps.allowed,
+        epochs=EpochCache(log.epoch_cache.entries),
+        indexed=indexed,
+    )
+    items = scan.run(position, expected)
+    is_index_wrong = False
+    while not (log.closed or segment.removed or log.truncations != truncations):
+        indexed.clear()
+        indexed.update(segment.indexed(position, _STEP_BYTES))
+        checked = await to_the_end(asyncio.to_thread(_check_some, items, position, indexed))
+        if log.closed or segment.removed or log.truncations != truncations:
+            return
+        damaged = confirm_damage(log, segment, checked.suspects)
+        is_index_wrong = is_index_wrong or checked.is_index_wrong
+        if checked.is_last:
+            log.check_indexes(segment, is_wrong=is_index_wrong)
+        size, position = checked.position - position, checked.position
+        weight = size + _BATCH_WEIGHT * checked.batch_count + _STEP_WEIGHT
+        yield ScrubStep(end_offset if checked.is_last else checked.next_offset, size, weight, damaged)
+        if checked.is_last:
+            return
+
+
+def _pread(file_system: FileSystem, segment: Segment, is_cold: bool, position: int, size: int) -> bytes:
+    descriptor = file_system.open(segment.path, read_only=True)
+    try:
+        data = file_system.pread(descriptor, size, position)
+        if is_cold:  # the cache is for what consumers read; and the next scrub sees the disk, not the cache
+            file_system.drop_cache(descriptor, position, size)
+        return data
+    finally:
+        file_system.close(descriptor)
+
+
+def _check_some(items: Iterator[WholeBatch | DamagedRange], begin: int, indexed: dict[int, int]) -> _Checked:
+    position, next_offset, count, is_index_wrong, is_last = begin, 0, 0, False, True
+    suspects: list[DamagedRange] = []
+    for item in items:
+        if isinstance(item, DamagedRange):
+            suspects.append(item)
+            position, next_offset = item.end_position, item.end_offset
+        else:
+            header = item.header
+            is_index_wrong |= indexed.pop(item.position, header.last_offset) != header.last_offset
+            position, next_offset = item.position + header.size_bytes, header.next_offset
+        count += 1
+        if position - begin + _BATCH_WEIGHT * count >= _STEP_BYTES:
+            is_last = False
+            break
+    is_index_wrong |= not suspects and any(at < position for at in indexed)
+    return _Checked(position, next_offset, count, suspects, is_index_wrong, is_last)
+
+
+def confirm_damage(log: PartitionLog, segment: Segment, suspects: list[DamagedRange]) -> tuple[DamagedRange, ...]:
+    """Examines what a thread has found in the file of this segment, and returns the ranges that the log records."""
+    confirmed = []
+    for suspect in suspects:
+        offset = max(suspect.first_offset, log.log_start_offset)
+        if offset >= suspect.end_offset:
+            continue
+        if log.damage.at(offset) is None:
+            log.damage.examine(offset)
+        damaged = log.damage.at(offset)
+        if damaged is None:
+            log.damage.file_differs(segment)
+        else:
+            confirmed.append(damaged)
+    return tuple(confirmed)
+
+
+def check_files(log: PartitionLog) -> None:
+    """Notices files that were deleted, shortened or replaced. Reads nothing but their sizes, unless one is wrong.
+
+    :raises OSError: the disk failed.
+    """
+    for segment in tuple(log.segments):
+        status = log.storage.file_system.status(segment.path)
+        is_hidden = segment is not log.segments.active and log.damage.end_of(segment) <= log.log_start_offset
+        if is_hidden or (status is not None and status.size == segment.size):
+            continue
+        if not segment.damage and segment.size:
+            log.damage.examine(log.damage.end_of(segment) - 1)
+        if not segment.damage or (status is None and segment.is_open):
+            log.damage.file_differs(segment)

@@ -182,6 +182,8 @@ class Reader:
                 min_one_batch=nothing_yet,
             )
             if fetch.read_committed:
+                if partition.log.damage.any:
+                    partition.log.damage.check_outcomes(records)
                 aborted = _aborted_in(partition.log, request.fetch_offset, records) if partition.log.aborted else ()
         except KafkaStorageError as error:
             partition.suspend(error)

@@ -93,7 +93,7 @@ class Partition:
         self.leader_id: BrokerId | None = None
         self.leader_epoch: LeaderEpoch | None = None
         self.failure: KafkaStorageError | None = None  # if set, a leader is suspended, or a follower could not append
-        self.refetch = False  # the log is corrupt or half emptied: copy it again once this replica is not electable
+        self.is_half_emptied = False  # the disk failed while a start-over emptied the log
         self.may_fetch = False  # true once fetching has begun in this leader epoch
         self.closed: ErrorCode | None = None
         self.confirmed_round = 0  # the last confirmation round that the leader of this epoch has asked about
@@ -126,14 +126,16 @@ class Partition:
 
     @property
     def failing(self) -> bool:
-        """True if the log failed and the controllers may not know that yet. A corrupt log still accepts appends."""
-        is_failing = self.failure is not None or (self.refetch and self.electable)
+        """True if the log failed and the controllers may not know that yet."""
+        is_failing = self.failure is not None or (self.is_half_emptied and self.electable)
         return is_failing and self.leader_epoch is not None and self.closed is None
 
     @property
     def only_lacks_space(self) -> bool:
         """True if the log is intact, and only the disk is full."""
-        return not self.refetch and (isinstance(self.failure, DiskFullError) if self.failure else self.lacks_space)
+        return not self.is_half_emptied and (
+            isinstance(self.failure, DiskFullError) if self.failure else self.lacks_space
+        )
 
     @property
     def fetches(self) -> FetchQueue:
@@ -253,7 +255,7 @@ class Partition:
     def follow(self, image: PartitionImage) -> bool:
         """Applies metadata that makes another broker the leader, or none. Returns True if the fetchers must be updated.
 
-        :raises KafkaStorageError: a corrupt log could not be emptied. Call this again before anything is fetched.
+        :raises KafkaStorageError: a half emptied log could not be emptied. Call this again before anything is fetched.
         """
         if self._is_older(image):
             return False
@@ -277,8 +279,8 @@ class Partition:
                 self.log.log_end_offset,
                 self.high_watermark,
             )
-        if self.refetch:
-            self._refetch()
+        if self.is_half_emptied:
+            self._finish_emptying()
         resumes = self.guard.take(image)
         if self.may_fetch:
             return resumes
@@ -286,8 +288,8 @@ class Partition:
         self._check_log()
         return True
 
-    def _refetch(self) -> None:
-        """Empties a corrupt log once nothing depends on it.
+    def _finish_emptying(self) -> None:
+        """Empties a half emptied log once nothing depends on it.
 
         That is at the start of a leader epoch in which this replica cannot be elected. Only then has the leader
         forgotten this log's end offset, because of which it would take the emptied replica back into the ISR. And
@@ -295,10 +297,10 @@ class Partition:
         """
         is_needed = self.leader_id is None and self.log.log_end_offset > self.log.log_start_offset
         if self.electable:
-            self.suspend(KafkaStorageError(f"{self}: the log is corrupt, and this replica may still be elected"))
+            self.suspend(KafkaStorageError(f"{self}: the log is half emptied, and this replica may still be elected"))
         elif not self.may_fetch and not is_needed:
             self._start_over(Offset(0))  # its log start offset may come from a log that diverged from the leader's
-            self.refetch = False
+            self.is_half_emptied = False
 
     def close(self, error: ErrorCode) -> None:
         """Ends the replica's role on this broker. Every waiting request gets `error`."""
@@ -310,11 +312,11 @@ class Partition:
 
         A follower keeps trying, but leaves the ISR, because the high watermark would wait for it. If only file
         descriptors ran out, nothing is suspended: the client retries. The same holds if the disk is full, but then a
-        replica on another disk may be able to continue.
+        replica on another disk may be able to continue. A damaged range is repaired while the rest serves (rule 39).
         """
         if isinstance(error, DiskFullError):
             self._offer_role(error)
-        elif not isinstance(error, DescriptorsExhaustedError):
+        elif not isinstance(error, (DescriptorsExhaustedError, LogCorruptError)):
             self._suspend(error)
 
     def _offer_role(self, error: DiskFullError) -> None:
@@ -334,16 +336,15 @@ class Partition:
         first, self.failure = self.failure is None, error
         if not first and self.leader is not None:
             return
-        self.refetch = self.refetch or isinstance(error, LogCorruptError)
         level = logging.DEBUG if isinstance(error, DiskFullError) else logging.ERROR  # a full disk is logged once
         logger.log(level, "replica_failed partition=%s epoch=%s error=%s", self, self.leader_epoch, error)
         if self.leader is not None:
             self.leader.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if self.in_isr or (self.refetch and self.electable):
+        if self.in_isr or (self.is_half_emptied and self.electable):
             self.host.replica_failed(self, error)
 
     def resume(self) -> bool:
-        """Continues after a failure, because no other replica can lead. Only reads of damaged records then fail.
+        """Continues after a failure, because no other replica can lead.
 
         Returns False if the start of this leadership cannot be stored: then it has not begun (rule 13).
         """
@@ -358,7 +359,7 @@ class Partition:
             self.failure = None
             leader.carry_out(leader.state.started(now_ms))
         self.failure = None
-        self.refetch = False
+        self.is_half_emptied = False
         self._alone_until_ms = now_ms + _ALONE_MS
         if leader is not None:
             self.host.unsettled(leader)
@@ -567,7 +568,7 @@ class Partition:
         make it take this replica into the ISR.
         """
         if self.log.failure is not None:
-            self.refetch = True
+            self.is_half_emptied = True
             self.may_fetch = False
 
     def _keep_high_watermark_within(self) -> None:

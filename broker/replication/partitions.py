@@ -33,6 +33,7 @@ from .namesakes import check_namesake, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
+from .repair.repairs import Repairs
 from .rules.isr import IsrProposal
 from .rules.replication_quota import ReplicationQuota
 from .streams.command_sender import CommandSender, Submit
@@ -117,10 +118,21 @@ class Partitions:
         self._changes = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self.lost_leaders: Final = LostLeaders(clock)
+        transport = transport or GrpcReplicaTransport()
+        self.repairs: Final = Repairs(
+            broker_id=broker_id,
+            broker_epoch=broker_epoch,
+            image=lambda: self._image,
+            full_brokers=full_brokers,
+            transport=transport,
+            submit=submit,
+            random=random,
+            on_ended=self._ended,
+        )
         self._fetchers = Fetchers(
             broker_id=broker_id,
             broker_epoch=broker_epoch,
-            transport=transport or GrpcReplicaTransport(),
+            transport=transport,
             random=random,
             on_fatal=on_fatal,
             lost_leaders=self.lost_leaders,
@@ -170,6 +182,7 @@ class Partitions:
         """Stops leading and following, and answers every waiting request."""
         tasks = [*self._tasks, *self._flushes.values()]
         await end_tasks(*tasks)
+        await self.repairs.shutdown()
         await self._fetchers.shutdown()
         for partition in self.by_key.values():
             partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -263,7 +276,7 @@ class Partitions:
             partition.suspend(error)
         if partition.leader is None:
             self._fetchers.unfollow(partition)
-            if partition.refetch:  # it may have been about to start over
+            if partition.is_half_emptied:  # it may have been about to start over
                 self._try_later(topic_id_partition)
 
     def _registered_epoch(self, broker_id: BrokerId) -> BrokerEpoch | None:
@@ -454,7 +467,7 @@ class Partitions:
             if partition.follow(image):
                 self._fetch(partition)
         except KafkaStorageError:
-            self._fetchers.unfollow(partition)  # the leader must not learn how far the corrupt log reaches
+            self._fetchers.unfollow(partition)  # the leader must not learn how far the half emptied log reaches
             self._try_later(partition.topic_id_partition)
             raise
 
@@ -493,6 +506,7 @@ class Partitions:
         )
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition
+        self.repairs.watch(partition)
         return partition
 
     def _remove_deleted(self, local: LocalPartition) -> None:

@@ -47,6 +47,7 @@ from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
 from .clients import ServedParts
+from .damage import DamageCalls
 from .description import leader_hint
 from .digests import DigestCalls
 from .errors import Context, abort, check_count
@@ -113,7 +114,7 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
 
 
 class BrokerService(
-    DigestCalls, SecurityCalls, SetAsideCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer
+    DamageCalls, DigestCalls, SecurityCalls, SetAsideCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer
 ):
     """The gRPC service Broker. One instance serves all clients."""
 

@@ -15,7 +15,14 @@ from uuid import UUID, uuid4
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
-from ...proto.errors import ErrorCode, IllegalStateError, KafkaError, error_for
+from ...proto.errors import (
+    ErrorCode,
+    IllegalStateError,
+    KafkaError,
+    LeaderNotAvailableError,
+    UnknownTopicOrPartitionError,
+    error_for,
+)
 from ...proto.identifiers import TopicPartition
 from ..arguments import CommonArguments
 from ..config import admin_config
@@ -239,6 +246,26 @@ class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin, Asy
         response = await self._call("ElectLeaders", pb.ElectLeadersRequest(command=command), timeout_ms)
         return _outcomes(response.result.partitions)
 
+    async def give_up_damaged(
+        self, partition: Partition, *, force: bool = False, timeout_ms: int | None = None
+    ) -> list[tuple[int, int]]:
+        """Gives up the records of a partition that are damaged on every replica, so that consumers and followers go on
+        after them. Returns their offsets as (first, end); the end is the first offset that is kept.
+
+        :raises PolicyViolationError: a replica that may have them does not answer, and `force` is not set
+        :raises LeaderNotAvailableError: the partition has no leader
+        """
+        topic, number = partition
+        (info,) = await self.describe_topics([topic])
+        leaders = {each.partition: each.leader for each in info.partitions}
+        if number not in leaders:
+            raise UnknownTopicOrPartitionError(f"topic {topic} has no partition {number}")
+        if leaders[number] is None:
+            raise LeaderNotAvailableError(f"{topic}-{number} has no leader; `klamm status` says why")
+        request = pb.GiveUpDamagedRequest(topic=topic, partition=number, force=force)
+        response = await self._call("GiveUpDamaged", request, timeout_ms, leaders[number])
+        return [(each.first_offset, each.end_offset) for each in response.ranges]
+
     async def alter_partition_reassignments(
         self, reassignments: Mapping[Partition, Sequence[int] | None], timeout_ms: int | None = None
     ) -> None:
@@ -426,6 +453,7 @@ class Admin:
     describe_cluster = _blocking(AsyncAdmin.describe_cluster)
     describe_configs = _blocking(AsyncAdmin.describe_configs)
     alter_configs = _blocking(AsyncAdmin.alter_configs)
+    give_up_damaged = _blocking(AsyncAdmin.give_up_damaged)
     elect_leaders = _blocking(AsyncAdmin.elect_leaders)
     alter_partition_reassignments = _blocking(AsyncAdmin.alter_partition_reassignments)
     list_partition_reassignments = _blocking(AsyncAdmin.list_partition_reassignments)

@@ -57,6 +57,9 @@ class FileSystem(Protocol):
 
     def truncate(self, descriptor: int, size: int, /) -> None: ...
 
+    def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
+        """Tells the system that these bytes will not be read again soon."""
+
     def sync(self, descriptor: int, /) -> None:
         """Returns once the file's data and size are on disk."""
 
@@ -110,6 +113,10 @@ class RealFileSystem:
     def open(self, path: str, *, create: bool = False, read_only: bool = False) -> int:
         access = os.O_RDONLY if read_only else os.O_RDWR
         return os.open(path, access | os.O_CLOEXEC | (os.O_CREAT if create else 0), _FILE_MODE)
+
+    def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
+        if sys.platform == "linux":
+            os.posix_fadvise(descriptor, position, size, os.POSIX_FADV_DONTNEED)
 
     def sync_folder(self, path: str) -> None:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -206,6 +206,29 @@ def elect_leaders(
         fail(f"{count_of(len(failed), 'election')} failed")
 
 
+@commands.command("give-up-damaged")
+@client_errors()
+def give_up_damaged(
+    topic: Annotated[str, typer.Argument(help="The topic.", autocompletion=complete_topic)],
+    partition: Annotated[int, typer.Argument(min=0, help="The number of the partition.")],
+    force: Annotated[
+        bool, typer.Option("--force", help="Even if a replica that may have the records does not answer.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Give up records that are damaged on every replica.
+
+    Consumers and followers then go on after them. Whatever another replica has whole is copied, not given up. This
+    cannot be undone.
+    """
+    with connected_admin(bootstrap_servers) as admin:
+        ranges = admin.give_up_damaged((topic, partition), force=force)
+    for first_offset, end_offset in ranges:
+        say(f"Gave up offsets {first_offset} to {end_offset - 1} of {topic}-{partition}.")
+    if not ranges:
+        say(f"Nothing was given up: the leader of {topic}-{partition} knows of no records that cannot be repaired.")
+
+
 def _scope(topics: list[str] | None) -> Scope | None:
     return parse_scope(topics, "TOPIC") if topics else None
 

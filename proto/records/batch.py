@@ -195,6 +195,14 @@ def batches(buffer: Buffer, position: int = 0) -> Iterator[tuple[int, RecordBatc
         position += header.size_bytes
 
 
+def filler(first_offset: int, end_offset: int, leader_epoch: int) -> bytes:
+    """A batch without records that stands for these offsets, like those that compaction leaves."""
+    length, delta = HEADER_SIZE - LENGTH_OVERHEAD, end_offset - first_offset - 1
+    batch = bytearray(_HEADER.pack(first_offset, length, leader_epoch, MAGIC_V2, 0, 0, delta, -1, -1, -1, -1, -1, 0))
+    _CRC.pack_into(batch, _CRC_OFFSET, crc32c(batch[_CRC_START:]))
+    return bytes(batch)
+
+
 def set_offset_and_epoch(
     buffer: bytearray | memoryview, base_offset: int, leader_epoch: int, position: int = 0
 ) -> None:

@@ -7,6 +7,7 @@ cancelled, even if others handle the error. Here, such errors are usual: a searc
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -28,3 +29,13 @@ async def shielded(work: asyncio.Future[T]) -> T:
 def _mark_as_seen(work: asyncio.Future[Any]) -> None:
     if not work.cancelled():
         work.exception()
+
+
+async def to_the_end(work: Awaitable[T]) -> T:
+    """Returns the result of the work. Waits for it even if the caller is cancelled, because it may be in a thread."""
+    future = asyncio.ensure_future(work)
+    try:
+        return await shielded(future)
+    except asyncio.CancelledError:
+        await asyncio.gather(future, return_exceptions=True)
+        raise

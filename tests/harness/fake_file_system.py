@@ -252,6 +252,9 @@ class FakeFileSystem:
         self.syncs += 1
         file.durable = content
 
+    def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
+        """There is no cache."""
+
     def sync_folder(self, path: str) -> None:
         self._maybe_fail("sync_folder", path)
         self._step()

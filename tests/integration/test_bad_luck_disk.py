@@ -251,7 +251,7 @@ def test_a_bit_flipped_under_a_running_follower_is_never_served(
 
 
 def _assert_healed(cluster: LocalCluster, records: AckedRecords, victim: int, offset: int) -> None:
-    """Made leader, the victim serves every acked record; or it finds the damage, refetches, and then does."""
+    """Made leader, the victim serves every acked record; or it finds the damage, repairs it, and then does."""
     topic = records.topic_partition.topic
     for _ in range(3):
         wait_for_isr(cluster, topic, BROKERS)
@@ -264,7 +264,7 @@ def _assert_healed(cluster: LocalCluster, records: AckedRecords, victim: int, of
         records.assert_all_there()
         if cluster.leader_of(topic) == victim:
             break
-    assert cluster.leader_of(topic) == victim, "it cannot lead what it refetched"
+    assert cluster.leader_of(topic) == victim, "it cannot lead what it has repaired"
     wait_for_isr(cluster, topic, BROKERS)
     paths = [_segment(cluster, broker, records) for broker in BROKERS]
     assert len({path.read_bytes() for path in paths}) == 1, "replicas differ"

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from threading import Event
 from typing import Final, NamedTuple
@@ -20,11 +21,13 @@ from ....cluster.process.file_system import FileSystem, sync_file
 from ....proto.errors import CorruptRecordError
 from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch, parse_header
 from ..aborted_transactions import IndexSource
+from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_config import LogConfig
 from ..open_transactions import AbortMarker
 from ..segments.descriptor_pool import DescriptorPool
-from ..segments.segment import CLEANED_SUFFIX, Segment, scan_batches
+from ..segments.segment import CLEANED_SUFFIX, Segment
+from ..segments.segment_scan import DamagedRange, SegmentScan
 from ..segments.transaction_index import scan_index
 from .batch_filter import CleaningRules, empty_batch, filter_batch, record_keys
 from .offset_map import OffsetMap
@@ -39,12 +42,24 @@ class CleaningAborted(Exception):
     """The log was closed or changed, so the compaction is useless."""
 
 
+class DamageMet(Exception):
+    """The compaction has met a damaged range, or a file that was truncated or removed while it was read."""
+
+    def __init__(self, damaged: DamagedRange) -> None:
+        super().__init__(damaged.reason)
+        self.damaged = damaged
+
+
 class SourceFile(NamedTuple):
     """The file of a segment as it was when the compaction began."""
 
     path: str
     size: int
     base_offset: int
+    end_offset: int | None = None
+    gaps: bool = True
+    epochs: EpochCache | None = None
+    log_start_offset: int = 0  # damage below it does not count
 
 
 class ProducerNeeds(NamedTuple):
@@ -121,24 +136,35 @@ class Cleaning:
     def _batches(self, source: SourceFile) -> Iterator[tuple[bytes, RecordBatchHeader]]:
         """Yields every batch of a file, completely checked.
 
-        :raises CleaningAborted: no more work is wanted. :raises CorruptRecordError: a batch is damaged.
+        :raises CleaningAborted: no more work is wanted. :raises DamageMet: a batch is damaged or missing.
         """
-        descriptor = self._file_system.open(source.path)
-        try:
-            position = 0
-            for data, at in scan_batches(
-                lambda begin, size: self._file_system.pread(descriptor, size, begin), source.size
-            ):
+        with ExitStack() as opened:
+            descriptors: list[int] = []
+
+            def pread(position: int, size: int) -> bytes:
+                if not descriptors:  # here, so that a missing file is damage like any other
+                    descriptors.append(self._file_system.open(source.path))
+                    opened.callback(self._file_system.close, descriptors[0])
+                return self._file_system.pread(descriptors[0], size, position)
+
+            scan = SegmentScan(
+                pread,
+                source.size,
+                base_offset=source.base_offset,
+                end_offset=source.end_offset,
+                gaps=source.gaps,
+                epochs=source.epochs,
+            )
+            for item in scan.run():
                 if self._is_over():
                     raise CleaningAborted
-                header = check_batch(data, at)
-                yield data[at : at + header.size_bytes], header
-                position += header.size_bytes
-                self._pace.worked(header.size_bytes, self._is_over)
-            if position < source.size:
-                raise CorruptRecordError(f"{source.path} ends early, at position {position} of {source.size}")
-        finally:
-            self._file_system.close(descriptor)
+                if isinstance(item, DamagedRange):
+                    if item.end_offset <= max(item.first_offset, source.log_start_offset):
+                        continue
+                    raise DamageMet(item)
+                batch = scan.read(item.position, item.header.size_bytes)
+                yield batch, check_batch(batch)  # it may have been read again after its check
+                self._pace.worked(len(batch), self._is_over)
 
     def _aborted_from(self, first: SourceFile) -> AbortedRecords:
         return AbortedRecords(self._markers([each for each in self._aborted if each.base_offset >= first.base_offset]))

@@ -5,30 +5,32 @@ round begins at once, because the map of keys may have been full. So a log that 
 does not keep the others waiting forever.
 
 A compaction runs from the front of the log to the end of the dirty part, or until the map of keys is full. Each group
-of segments that is merged into one is swapped in separately, so a crash repeats work but loses none. A log whose
-records cannot be read is left alone until the next start; its old segments are still served.
+of segments that is merged into one is swapped in separately, so a crash repeats work but loses none. A damaged log
+waits for its repair. One whose whole batches cannot be decoded is left alone until the next start, and is still served.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
 from importlib import import_module
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ....cluster.clock import Clock
 from ....cluster.confirmed_clock import confirmed_wall_ms
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
-from ....proto.transport.shielding import shielded
+from ....proto.transport.shielding import to_the_end
+from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
+from ..scrub import confirm_damage
 from ..segments.segment import Segment
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
 from .cleaner_config import LogCleanerConfig
@@ -39,7 +41,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _TIME_ENTRY_BYTES: Final = 12
 _WORK_MS_MAX: Final = 10
 """How long the ranking works before it yields to the event loop."""
@@ -147,6 +148,8 @@ class LogCleaner:
         log = self._logs.get(key)
         if log is None or not log.config.compacted or log.failure is not None or log.uncleanable is not None:
             return None
+        if log.damage:  # a missing record would pass for one that was replaced (rule 39)
+            return None
         if log.flush_due and log.on_flush_wanted is not None:  # after a restart, no append may have done that
             log.on_flush_wanted(log)
         self._chosen = log
@@ -198,7 +201,7 @@ class LogCleaner:
         """Returns True if the log was compacted, at least in part. :raises KafkaError, OSError: see `Cleaning`."""
         # Imported when first needed, and in a thread: loading the record codec would block the event loop too long.
         await asyncio.to_thread(import_module, ".cleaning", __package__)
-        from .cleaning import Cleaning, CleaningAborted, Pace, ProducerNeeds, SourceFile
+        from .cleaning import Cleaning, CleaningAborted, DamageMet, Pace, ProducerNeeds, SourceFile
         from .transaction_filter import TransactionFilter
 
         if log.closed:
@@ -206,7 +209,13 @@ class LogCleaner:
         began_ms, truncations = self._clock.monotonic_ms(), log.truncations
         high_watermark = self._logs.high_watermark(TopicIdPartition(log.topic_id, log.topic_partition.partition))
         parts = [each for each in _facts(log) if each[0].base_offset < cleanable.end_offset]
-        sources = [SourceFile(segment.path, segment.size, segment.base_offset) for _, segment in parts]
+        gaps, epochs = log.offset_gaps.allowed, EpochCache(log.epoch_cache.entries)
+        sources = [
+            SourceFile(
+                segment.path, segment.size, segment.base_offset, facts.end_offset, gaps, epochs, log.log_start_offset
+            )
+            for facts, segment in parts
+        ]
         dirty = [
             source
             for source, (facts, _) in zip(sources, parts, strict=True)
@@ -227,7 +236,7 @@ class LogCleaner:
         needed = [segment for _, segment in parts]
         try:
             keys_max = self._config.dedupe_buffer_size // BYTES_PER_KEY
-            offsets = await _to_the_end(
+            offsets = await to_the_end(
                 asyncio.to_thread(
                     cleaning.map_offsets, dirty, cleanable.first_dirty_offset, cleanable.end_offset, keys_max
                 )
@@ -248,11 +257,15 @@ class LogCleaner:
                 needed = group
                 run = [of_segment[segment] for segment in group]
                 work = asyncio.to_thread(cleaning.clean, run, offsets, needs, transactions)
-                cleaned = await self._replace(log, group, await _to_the_end(work), truncations)
+                cleaned = await self._replace(log, group, await to_the_end(work), truncations)
                 if cleaned is None:
                     return False
                 totals.append(cleaned)
         except CleaningAborted:
+            return False
+        except DamageMet as met:
+            if not log.closed and log.truncations == truncations and log.segments.holds(needed):
+                confirm_damage(log, log.segments.containing(met.damaged.segment), [met.damaged])
             return False
         except (KafkaError, OSError):
             if log.closed or log.truncations != truncations or not log.segments.holds(needed):
@@ -272,7 +285,7 @@ class LogCleaner:
         """Returns None if the log has changed meanwhile."""
         new = cleaned.segment
         if new is not None:
-            if not await _to_the_end(log.replace_segments(group, new, truncations)):
+            if not await to_the_end(log.replace_segments(group, new, truncations)):
                 await asyncio.to_thread(_remove_unwanted, new)
                 return None
             for path in log.take_deleted_files():
@@ -285,16 +298,6 @@ def _remove_unwanted(segment: Segment) -> None:
         segment.remove()
     except OSError as error:  # the next start removes files with such names
         logger.warning("removal_failed path=%s error=%s", segment.path, error)
-
-
-async def _to_the_end(work: Awaitable[T]) -> T:
-    """Returns the result of the work. Waits for it even if the caller is cancelled, because it may be in a thread."""
-    future = asyncio.ensure_future(work)
-    try:
-        return await shielded(future)
-    except asyncio.CancelledError:
-        await asyncio.gather(future, return_exceptions=True)
-        raise
 
 
 def _first_dirty_offset(log: PartitionLog) -> int:

@@ -18,6 +18,8 @@ class LogManagerConfig:
     retention_check_interval_ms: int = 300_000
     producer_id_expiration_ms: int = 86_400_000
     producer_id_expiration_check_interval_ms: int = 600_000
+    scrub_bytes_per_second: int = 4 << 20  # 0: no scrub
+    scrub_interval_ms: int = 86_400_000
     recovery_threads: int = 4
     open_segments_max: int | None = None  # None: half of what the process may have open
     reserved_bytes: int | None = None  # None: see disk_gauge.py

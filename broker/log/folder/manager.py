@@ -40,6 +40,7 @@ from .housekeeping import LogHousekeeping
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 from .run_marker import RunMarker
+from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
 
 logger = logging.getLogger(__name__)
@@ -87,6 +88,7 @@ class LogManager:
             self.logs, self.checkpointer, config, clock, file_system, self._delete_undeleted, self.disk.gauge
         )
         self.cleaner = LogCleaner(self.logs, config.cleaner, clock, file_system, self._housekeeping.remove_later)
+        self.scrubber = LogScrubber(self.logs, config, clock, file_system, folder)
         self.run_marker = run_marker
         """Shows after a kill that no log has lost data, unless one had failed."""
         self.previous_broker_epoch = previous_broker_epoch
@@ -405,6 +407,7 @@ class LogManager:
         self.disk.measure()
         self._housekeeping.start(on_fatal)
         self.cleaner.start()
+        self.scrubber.start()
 
     async def apply_retention(self) -> int:
         """Deletes old segments of every log, never past its high watermark. Returns how many."""
@@ -419,6 +422,7 @@ class LogManager:
         logs.
         """
         self._on_log_failure = None
+        await self.scrubber.stop()
         await self.cleaner.stop()
         await self._housekeeping.stop()
         try:

@@ -32,6 +32,24 @@ class OffsetIndex(IndexFile):
             raise CorruptFileError(f"{self.path} says that a batch is at position {position}")
         return self.base_offset + relative, position
 
+    def between(self, position: int, end_position: int) -> dict[int, int]:
+        """Returns the last offsets by position, of the entries from `position` up to `end_position`."""
+        entries, size = self.loaded, self.entry.size
+        low, high = 0, len(entries) // size
+        while low < high:
+            middle = (low + high) // 2
+            if self.entry.unpack_from(entries, middle * size)[1] < position:
+                low = middle + 1
+            else:
+                high = middle
+        found: dict[int, int] = {}
+        for at in range(low * size, len(entries), size):
+            relative, indexed = self.entry.unpack_from(entries, at)
+            if indexed >= end_position:
+                break
+            found[indexed] = self.base_offset + relative
+        return found
+
     def last(self) -> tuple[int, int] | None:
         """Returns the last entry: (last offset of the batch, its position)."""
         last = self.last_entry()

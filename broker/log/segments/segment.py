@@ -8,13 +8,14 @@ from functools import partial
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
-from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
+from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, batches, parse_header
 from ..errors import CorruptFileError, DamagedBatchError
 from ..log_config import LogConfig
 from ..offset_gaps import OffsetGaps
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
+from .segment_scan import DamagedRange, SegmentScan, WholeBatch, is_damage
 from .time_index import TimeIndex
 
 logger = logging.getLogger(__name__)
@@ -70,6 +71,8 @@ class Segment:
         "_pins",
         "_pool",
         "base_offset",
+        "damage",
+        "lacks_timestamps",
         "offset_index",
         "path",
         "recently_used",
@@ -109,6 +112,8 @@ class Segment:
         self._close_wanted = False
         self.recently_used = False
         self.removed = False  # no longer part of the log
+        self.damage: tuple[DamagedRange, ...] = ()  # in order; `LogDamage` sets it
+        self.lacks_timestamps = False  # the time index was made when the damage was there already
 
     def _path(self, suffix: str) -> str:
         return f"{self._folder}/{file_name(self.base_offset, suffix)}"
@@ -199,8 +204,17 @@ class Segment:
         if self._first_timestamp is None:
             if self.size < HEADER_SIZE:
                 return -1
-            self._first_timestamp = parse_header(self.pread(0, HEADER_SIZE)).max_timestamp
+            if self.damage and not self.damage[0].position:
+                return -1
+            data = self._pread_if_possible(0, HEADER_SIZE)
+            if len(data) < HEADER_SIZE:
+                return -1
+            self._first_timestamp = parse_header(data).max_timestamp
         return self._first_timestamp
+
+    def forget_first_timestamp(self) -> None:
+        """Call this when batches were written over damaged ones."""
+        self._first_timestamp = None
 
     def append(self, data: Buffer, size: int) -> None:
         """Writes at the end. The caller must then call `note` for each batch in it.
@@ -315,11 +329,34 @@ class Segment:
         """Reads `size` bytes at `position`, or fewer at the end of the file."""
         return self._file_system.pread(self.descriptor(), size, position)
 
+    def _pread_if_possible(self, position: int, size: int) -> bytes:
+        """Like `pread`, but returns nothing if the data is gone."""
+        try:
+            return self.pread(position, size)
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            return b""
+
+    def whole_until(self, position: int) -> int:
+        """Returns the position of the next known damage after `position`, or the size."""
+        for damaged in self.damage:
+            if damaged.position > position:
+                return damaged.position
+        return self.size
+
     def headers(self, position: int = 0) -> Iterator[tuple[int, RecordBatchHeader]]:
-        """Yields (position, header) of the batches from `position` on. Only lengths are checked. Stops at the end, or
-        where there cannot be a batch.
+        """Yields (position, header) of the batches from `position` on, without known damage. Only lengths are checked.
+        Stops at the end, or where there cannot be a batch.
         """
         size = self.size
+        for damaged in self.damage:
+            if damaged.end_position > position:
+                yield from self._headers(position, damaged.position)
+                position = damaged.end_position
+        yield from self._headers(position, size)
+
+    def _headers(self, position: int, size: int) -> Iterator[tuple[int, RecordBatchHeader]]:
         data, data_position = b"", position
         while size - position >= HEADER_SIZE:
             if position - data_position + HEADER_SIZE > len(data):
@@ -331,6 +368,48 @@ class Segment:
                 return
             yield position, header
             position += header.size_bytes
+
+    def anchor(self, offset: int) -> tuple[int, int]:
+        """Returns (position, base offset) of a whole batch before the one with `offset`, on which index and file
+        agree; or the start of the segment. A check of the batches can begin there, whatever is damaged.
+        """
+        step = 1
+        while offset - step >= self.base_offset:
+            try:
+                indexed_last, position = self.offset_index.lookup(offset - step)
+            except (CorruptFileError, OSError):
+                break
+            if indexed_last is None:
+                break
+            data = self._pread_if_possible(position, HEADER_SIZE)
+            if len(data) == HEADER_SIZE and (header := parse_header(data)).last_offset == indexed_last:
+                scan = SegmentScan(self.pread, self.size, base_offset=self.base_offset, end_offset=None, gaps=False)
+                is_known = any(each.position <= position < each.end_position for each in self.damage)
+                if not is_known and scan.is_whole(position, header.base_offset):
+                    return position, header.base_offset
+            step = max(2 * step, offset - indexed_last + 1)
+        return 0, self.base_offset
+
+    def indexed(self, position: int, span_bytes: int) -> dict[int, int]:
+        """Returns the last offsets by position that the index has for about `span_bytes` from `position` on."""
+        try:
+            return self.offset_index.between(position, position + span_bytes + 4 * self._interval + HEADER_SIZE)
+        except (CorruptFileError, OSError):
+            return {}
+
+    def is_indexed(self, records: bytes, position: int) -> bool:
+        """True if both indexes are right for these batches, which lie at `position`."""
+        try:
+            indexed = self.offset_index.between(position, position + len(records))
+            for at, header in batches(records):
+                newest = header.newest_timestamp
+                if indexed.pop(position + at, header.last_offset) != header.last_offset or newest > self.largest[0]:
+                    return False
+                if self.time_index.lookup(newest) > header.last_offset:
+                    return False
+        except (CorruptFileError, OSError):
+            return False
+        return not indexed
 
     def position_before(self, offset: int) -> int:
         """Returns a position such that all batches which begin at or after `offset` follow it."""
@@ -355,6 +434,9 @@ class Segment:
         """
         indexed_last, position = self.offset_index.lookup(offset)
         expected = self.base_offset
+        for damaged in self.damage:
+            if damaged.end_offset <= offset and damaged.end_position >= position:
+                indexed_last, position, expected = None, damaged.end_position, damaged.end_offset
         for at, header in self.headers(position):
             if indexed_last is not None:
                 if header.last_offset != indexed_last or header.magic != 2:
@@ -389,6 +471,7 @@ class Segment:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""
         self._file_system.truncate(self.descriptor(), position)
         self.size = position
+        self.damage = tuple(each for each in self.damage if each.first_offset < end_offset)
         self.offset_index.truncate_to(end_offset)
         self.time_index.truncate_to(end_offset)
         self._bytes_since_index_entry = 0
@@ -401,48 +484,25 @@ class Segment:
                 self._largest = (header.newest_timestamp, header.last_offset)
 
     def rebuild_indexes(self, gaps: OffsetGaps) -> None:
-        """Rebuilds both indexes from the batch headers, up to the first damaged batch. Only the old indexes can lead to
-        batches after that one, so they are kept if they do.
-        """
+        """Rebuilds both indexes from the batches that are whole. :raises OSError: the old indexes are kept."""
         old = self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry
         self.offset_index, self.time_index = self.offset_index.successor(), self.time_index.successor()
         self._forget_indexed()
-        is_better = False
+        size = self.size
+        scan = SegmentScan(self.pread, size, base_offset=self.base_offset, end_offset=None, gaps=gaps.allowed)
         try:
-            end = self._index_batches(gaps)
-            self.time_index.maybe_append(
-                *self.largest
-            )  # as when the log rolls, because this segment may not grow any more
-            is_better = end == self.size or not self._is_indexed_from(end, *old[:2])
-        finally:
-            if not is_better:
-                self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry = old
-
-    def _index_batches(self, gaps: OffsetGaps) -> int:
-        """Returns the position where the sequence of intact batches ends."""
-        size, end, expected = self.size, 0, self.base_offset
-        try:
-            for position, header in self.headers():
-                if (
-                    not gaps.fit(header.base_offset, expected)
-                    or header.last_offset - self.base_offset > RELATIVE_OFFSET_MAX
-                ):
-                    break
-                self.note(position, header.size_bytes, header.last_offset, header.newest_timestamp)
-                end, expected = self.size, header.next_offset
+            for item in scan.run():
+                if isinstance(item, WholeBatch):
+                    header = item.header
+                    self.note(item.position, header.size_bytes, header.last_offset, header.newest_timestamp)
+                else:
+                    self.lacks_timestamps = True
+        except OSError:
+            self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry = old
+            raise
         finally:
             self.size = size  # `note` moves it
-        return end
-
-    def _is_indexed_from(self, position: int, offset_index: OffsetIndex, time_index: TimeIndex) -> bool:
-        """True if these indexes can be read, and have an entry at or after `position`."""
-        try:
-            offset_index.load()
-            time_index.load()
-            last = offset_index.last()
-        except CorruptFileError:
-            return False
-        return last is not None and position <= last[1] < self.size
+        self.time_index.maybe_append(*self.largest)  # as when the log rolls, because this segment may not grow any more
 
     def start_indexes(self) -> None:
         """Empties both indexes."""

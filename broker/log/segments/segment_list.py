@@ -51,13 +51,19 @@ class SegmentList:
 
     def end_of(self, segment: Segment) -> int:
         """Returns the end of an inactive segment, which is the base offset of the next one."""
-        return self._bases[self._segments.index(segment) + 1]
+        return self._bases[bisect_right(self._bases, segment.base_offset)]
 
     def add(self, segment: Segment) -> None:
         """Appends a new active segment."""
         self._segments.append(segment)
         self._bases.append(segment.base_offset)
         self.active = segment
+
+    def insert(self, segment: Segment) -> None:
+        """Adds a segment that was missing before the active one."""
+        index = bisect_right(self._bases, segment.base_offset)
+        self._segments.insert(index, segment)
+        self._bases.insert(index, segment.base_offset)
 
     def discard_after(self, segment: Segment, files: list[str]) -> None:
         """Discards the segments after this one, beginning with the last, so that a crash leaves a prefix of the log.

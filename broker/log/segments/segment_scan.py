@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import errno
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -129,6 +129,17 @@ class SegmentScan:
         if at < 0 or at + size > len(self._data):
             self._data, self._data_position, at = self._load(position, max(size, _WINDOW_BYTES)), position, 0
         return self._data[at : at + size]
+
+    def is_whole(self, position: int, base_offset: int) -> bool:
+        """True if there is a whole batch with this base offset at `position`."""
+        return base_offset >= self._base_offset and self._check(position, base_offset)[0] is not None
+
+    def has_read_errors_outside(self, ranges: Sequence[DamagedRange]) -> bool:
+        """True if `read` has met an unreadable sector that none of these ranges touches, or has given up early."""
+        spans = [(each.position // SECTOR_BYTES, (each.end_position - 1) // SECTOR_BYTES) for each in ranges]
+        if len(self._bad_sectors) >= _BAD_SECTORS_MAX and not any(each.end_position == self._size for each in ranges):
+            return True
+        return not all(any(first <= sector <= last for first, last in spans) for sector in self._bad_sectors)
 
     # -- one batch
 

@@ -19,12 +19,15 @@ from ....proto import replication_pb2_grpc
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import (
+    FetchRangeRequest,
+    FetchRangeResponse,
     HighWatermarksRequest,
     HighWatermarksResponse,
     ReplicaFetchRequest,
     ReplicaFetchResponse,
 )
 from ....proto.transport.local_sockets import widen_local_sockets
+from ..repair.source import serve_range
 from ..rules.replication_quota import ReplicationQuota
 from .leader_session import LeaderSession
 
@@ -196,6 +199,10 @@ class ReplicationStreams:
         registered = self._registered_epoch(broker_id)
         return registered is not None and registered > broker_epoch
 
+    def serve_range(self, request: FetchRangeRequest) -> FetchRangeResponse:
+        """Answers a replica that repairs a damaged range."""
+        return serve_range(self._partitions.get((request.topic_id, request.partition)), request)
+
     def metadata_changed(self) -> None:
         """Refuses followers of an older registration, and looks again at positions that were ahead of this broker."""
         self._metadata_changed.set()
@@ -272,6 +279,9 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
             response.high_watermarks.append(_NONE if leader is None else leader.state.high_watermark)
             await time_slice.pause()
         return response
+
+    async def FetchRange(self, request: FetchRangeRequest, _: grpc.aio.ServicerContext[Any, Any]) -> FetchRangeResponse:
+        return self._streams.serve_range(request)
 
     async def Replicate(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
         self, request_iterator: object, context: grpc.aio.ServicerContext[Any, Any]

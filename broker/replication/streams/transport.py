@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 import grpc
 import grpc.aio
 
 from ....cluster.broker import Endpoint
-from ....proto.errors import NetworkError
-from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
+from ....proto.errors import NetworkError, UnsupportedVersionError
+from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub
 from ....proto.transport.channels import replica_channel
 from ....proto.transport.node_network import TCP, NodeNetwork
+
+_RANGE_SECONDS: Final = 5.0
 
 
 class ReplicaStream(Protocol):
@@ -31,9 +33,12 @@ class ReplicaStream(Protocol):
 
 
 class ReplicaTransport(Protocol):
-    """Opens streams to leaders."""
+    """Opens streams to leaders, and asks any replica for a range of its log."""
 
     def open(self, endpoint: Endpoint) -> ReplicaStream: ...
+
+    async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
+        """:raises NetworkError: there was no answer in time. :raises UnsupportedVersionError: the broker is too old."""
 
 
 class _GrpcReplicaStream:
@@ -78,6 +83,18 @@ class GrpcReplicaTransport:
 
     def open(self, endpoint: Endpoint) -> ReplicaStream:
         return _GrpcReplicaStream(endpoint, self._network)
+
+    async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
+        channel = replica_channel(str(endpoint), self._network)  # repairs are rare, so none is kept open
+        try:
+            stub: Any = ReplicationStub(channel)
+            response: FetchRangeResponse = await stub.FetchRange(request, timeout=_RANGE_SECONDS)
+        except grpc.aio.AioRpcError as error:
+            is_old = error.code() is grpc.StatusCode.UNIMPLEMENTED
+            raise (UnsupportedVersionError if is_old else NetworkError)(_reason(error)) from error
+        finally:
+            await channel.close()
+        return response
 
 
 def _reason(error: Exception) -> str:

@@ -441,7 +441,9 @@ class Oracles:
             # The leader's log start may have gone back since its answer: a killed process forgets its latest deletion.
             deletions = self.commits.of(partition).deletions.values()
             leader_start = max([0, *deletions, *(each.log.log_start_offset for each in theirs)])
-        if damaged or (restarted and (partition in self.logs.compacted or (replica is not None and replica.refetch))):
+        if damaged or (
+            restarted and (partition in self.logs.compacted or (replica is not None and replica.is_half_emptied))
+        ):
             leader_id = None
         if restarted:
             if damaged and log.is_cut:

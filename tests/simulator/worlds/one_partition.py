@@ -20,7 +20,6 @@ from harness.fake_file_system import FakeFileSystem
 from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import KEY, TOPIC_ID, run_in_line
 from harness.record_batches import record_batch
-from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
@@ -36,7 +35,7 @@ from klamm.cluster.partition import LeaderRecoveryState, PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.election import Election, LiveBrokers, PartitionChange
-from klamm.proto.errors import ErrorCode
+from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.records.batch import batches, check_batch
 from klamm.proto.records.codec import read_batch
@@ -64,7 +63,7 @@ WEIGHTS: Final = {
     "unfence": 5,
     "move": 5,
     "unclean": 7,
-    "corrupt": 1,
+    "fail_read": 1,
     "cut": 4,
     "heal": 7,
 }
@@ -339,10 +338,10 @@ class History:
         self._unfence(broker)
         self._tell(broker)
 
-    def _corrupt(self, broker: Broker, *_: int) -> None:
-        """A reader finds a damaged batch."""
+    def _fail_read(self, broker: Broker, *_: int) -> None:
+        """A read fails."""
         if (partition := broker.running) is not None:
-            partition.suspend(LogCorruptError(partition.log.topic_partition, "file", Offset(0), "a flipped bit"))
+            partition.suspend(KafkaStorageError("the disk has failed"))
 
     def _cut(self, broker: Broker, *_: int) -> None:
         broker.is_cut_off = True
@@ -602,7 +601,7 @@ def _leaderships(random: Random, count: int) -> list[Step]:
         rest = ("fetch", "fetch", "alter", "checkpoint", "flush", "held", "tick")
         steps += [_step(random, random.choice(rest)) for _ in range(random.randint(0, 3))]
         if random.random() < 0.1:
-            steps.append(_step(random, "corrupt"))
+            steps.append(_step(random, "fail_read"))
         if random.random() < 0.5:
             steps += [_step(random, "kill"), _step(random, "start")]
     return steps

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from klamm.cluster.broker import Endpoint
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerId
-from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
+from klamm.proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 
 if TYPE_CHECKING:
     from simulator.worlds.replicas import ReplicaWorld
@@ -142,3 +142,13 @@ class SimulatedTransport:
         stream = SimulatedStream(self._cluster, self._broker_id, leader)
         self._cluster.opened(stream)
         return stream
+
+    async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
+        cluster, peer = self._cluster, BrokerId(endpoint.port)
+        await asyncio.sleep(cluster.random.choice(cluster.delays_ms) / 1000)
+        manager = cluster.brokers[peer].manager
+        if manager is None or not cluster.brokers[peer].running or not cluster.linked(self._broker_id, peer):
+            raise NetworkError("broken")
+        response = manager.partitions.streams.serve_range(request)
+        await asyncio.sleep(cluster.random.choice(cluster.delays_ms) / 1000)
+        return response

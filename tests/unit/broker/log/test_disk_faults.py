@@ -13,7 +13,7 @@ from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offs
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.segments import segment as segment_module
+from klamm.broker.log.segments import segment_scan
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -109,13 +109,13 @@ def test_a_look_at_the_batches_that_fails_half_way_moves_no_end(
     disk: FakeFileSystem, log: PartitionLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the next append would overwrite existing batches."""
-    monkeypatch.setattr(segment_module, "_SCAN_BYTES", 100)
+    monkeypatch.setattr(segment_scan, "_WINDOW_BYTES", 100)
     log = new_log(disk, LogConfig(index_interval_bytes=100))
     for number in range(10):
         append(log, b"%d" % number)
     before, segment = content(log), log.segments.active
     entries = segment.offset_index.count
-    disk.fail_next("pread", path_end=".log", skip=5)
+    disk.fail_next("pread", errno.ENOMEM, path_end=".log", skip=5)
     with pytest.raises(OSError):
         segment.rebuild_indexes(log.offset_gaps)
     append(log, b"new")
@@ -151,10 +151,16 @@ def test_a_failed_epoch_checkpoint_appends_nothing(disk: FakeFileSystem, log: Pa
 
 
 def test_a_failed_read_is_a_storage_error(disk: FakeFileSystem, log: PartitionLog) -> None:
-    disk.fail_next("pread")
+    disk.fail_next("pread", errno.ENOMEM)
     with pytest.raises(KafkaStorageError):
         log.read(Offset(0), max_bytes=100, end_offset=Offset(10))
     assert log.read(Offset(0), max_bytes=100, end_offset=Offset(10))
+
+
+def test_an_error_of_the_disk_that_does_not_repeat_is_no_damage(disk: FakeFileSystem, log: PartitionLog) -> None:
+    disk.fail_next("pread", errno.EIO)
+    assert log.read(Offset(0), max_bytes=100, end_offset=Offset(10))
+    assert not log.damage
 
 
 def test_a_failed_truncation_fails_the_log(disk: FakeFileSystem, log: PartitionLog) -> None:

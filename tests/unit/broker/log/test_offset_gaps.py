@@ -394,5 +394,6 @@ def test_a_flipped_bit_in_a_base_offset_past_the_log_end_is_damage(disk: FakeFil
                 assert offsets(log.read(Offset(offset), max_bytes=1, end_offset=Offset(40))) == [(offset, offset + 1)]
             except LogCorruptError:
                 refused.append(offset)
-        assert refused == list(range(damaged, damaged + len(refused))) != []  # up to the next offset in the index
+        assert refused == [damaged]
         disk.flip_bit(path, 8 * (positions[damaged] + 7 - bit // 8) + bit % 8)
+        log.damage.examine(damaged)

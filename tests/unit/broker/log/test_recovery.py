@@ -217,7 +217,8 @@ def test_a_damaged_segment_is_searched_once(is_indexed: bool, caplog: pytest.Log
     for _ in range(3):
         with pytest.raises(LogCorruptError):
             log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)
-    assert caplog.text.count("log_index_rebuilt") == is_indexed  # the index might have been wrong instead
+    assert caplog.text.count("log_damaged") == 1
+    assert "log_index_rebuilt" not in caplog.text
 
 
 @pytest.mark.parametrize("byte", [7, 11, 26], ids=["base offset", "size", "last offset"])

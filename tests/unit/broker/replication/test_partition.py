@@ -57,7 +57,7 @@ def test_a_log_that_could_not_begin_anew_for_its_first_batch_is_emptied_when_it_
     assert [record.offset for record in records(disk.log)] == [55, 56, 57, 58, 59]
 
 
-def test_a_corrupt_log_is_kept_while_there_is_no_leader_to_copy_from() -> None:
+def test_rule_39_a_damaged_log_is_kept_with_and_without_a_leader() -> None:
     """It may be the best remaining copy, if the operator asks for an unclean election."""
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"))
@@ -66,7 +66,7 @@ def test_a_corrupt_log_is_kept_while_there_is_no_leader_to_copy_from() -> None:
     partition.follow(replace(image(leader=2, isr=(2,), epoch=2), leader=None))
     assert disk.log.log_end_offset == 1
     assert partition.follow(image(leader=2, isr=(2,), epoch=3))
-    assert disk.log.log_end_offset == 0
+    assert disk.log.log_end_offset == 1
 
 
 def test_a_log_that_failed_half_emptied_is_as_good_as_new_also_without_a_leader() -> None:
@@ -83,7 +83,7 @@ def test_a_log_that_failed_half_emptied_is_as_good_as_new_also_without_a_leader(
     assert disk.log.failure is None
 
 
-def test_a_member_of_the_isr_whose_log_is_corrupt_is_given_up_though_it_takes_what_comes_next() -> None:
+def test_rule_39_a_member_of_the_isr_whose_log_is_damaged_stays_and_takes_what_comes_next() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"))
     partition = follower_of(disk, 1)
@@ -91,21 +91,23 @@ def test_a_member_of_the_isr_whose_log_is_corrupt_is_given_up_though_it_takes_wh
     reported: list[object] = []
     partition.host.replica_failed = lambda replica, _: reported.append(replica)  # type: ignore[method-assign]
     partition.suspend(LogCorruptError(disk.log.topic_partition, "0.log", Offset(0), "a flipped bit"))
-    assert reported == [partition]
+    assert not reported
     partition.apply_leader_response(response(partition, records=bytes(record_batch(base_offset=1, leader_epoch=1))))
     assert disk.log.log_end_offset == 2
-    assert partition.failing  # the controllers are told, and told again, if this is true
-    partition.follow(image(leader=2, isr=(2,), epoch=2))
-    assert not partition.failing and disk.log.log_end_offset == 0
+    assert not partition.failing
 
 
-def test_a_corrupt_log_is_copied_from_the_leaders_begin_wherever_it_began_itself() -> None:
+def test_a_half_emptied_log_is_copied_from_the_leaders_begin_wherever_it_began_itself() -> None:
     """Another leader, elected uncleanly, may have written new records at offsets that this replica had deleted."""
     disk = CleanedDisk()
     for index in range(12):
         append_keyed(disk.log, (b"key", b"%d" % index))
     disk.log.advance_log_start_to(Offset(12))
     partition = follower_of(disk, 1)
-    partition.suspend(LogCorruptError(disk.log.topic_partition, "0.log", Offset(0), "a flipped bit"))
+    disk.disk.fail_next("open", errno.ENOSPC, path_end="00000000000000000020.log")
+    with pytest.raises(KafkaStorageError):
+        partition.apply_leader_response(
+            response(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=20)
+        )
     partition.follow(image(leader=2, isr=(2,), epoch=2))
     assert (disk.log.log_start_offset, disk.log.log_end_offset) == (0, 0)

@@ -991,7 +991,7 @@ def test_a_replica_that_cannot_have_a_folder_does_not_lead() -> None:
 
 
 @pytest.mark.parametrize("bit", [8 * 16, 8 * 30, 8 * 66])
-def test_a_corrupt_segment_is_never_served_and_fetched_anew(bit: int) -> None:
+def test_a_corrupt_segment_is_never_served_and_is_repaired(bit: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for number in range(5):
@@ -1001,10 +1001,9 @@ def test_a_corrupt_segment_is_never_served_and_fetched_anew(bit: int) -> None:
         first.disk.flip_bit(first.segment("t", 0), bit)
         outcome = await fetch(cluster, 1, 0)
         assert outcome.error is ErrorCode.KAFKA_STORAGE_ERROR and outcome.records == b""
-        await cluster.until(lambda: led(cluster, 2))
-        await cluster.until(lambda: partition(cluster, 2).high_watermark == 5)
-        assert (await fetch(cluster, 2, 0)).records == good
-        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
+        await cluster.until(lambda: not partition(cluster, 1).log.damage)
+        assert (await fetch(cluster, 1, 0)).records == good
+        assert cluster.partition("t", 0).partition_epoch == 0, "neither the leader nor the ISR has changed"
         assert bytes(first.disk.files[first.segment("t", 0)].data) == good
 
     simulated(test)
@@ -1013,7 +1012,7 @@ def test_a_corrupt_segment_is_never_served_and_fetched_anew(bit: int) -> None:
 def test_rule_19_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # It is fenced, and so loses its leadership, before it could report the corrupt log. It stays eligible (KIP-966).
+    # It is fenced, and so loses its leadership, while its log is damaged. It stays eligible (KIP-966).
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, min_insync_replicas="3")
         for number in range(5):
@@ -1034,8 +1033,8 @@ def test_rule_19_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
         await cluster.until(lambda: led(cluster, 2))
         assert cluster.partition("t", 0).eligible_leader_replicas == (1,)
         cluster.mend_all()
-        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3 and emptied)
-        assert [(broker, broker in isr, broker in elr) for broker, isr, elr in emptied] == [(1, False, False)]
+        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
+        assert not emptied and not partition(cluster, 1).log.damage
         assert (await fetch(cluster, 2, 0)).error is ErrorCode.NONE
         assert partition(cluster, 1).log.log_end_offset == 5
 

@@ -88,6 +88,7 @@ def messages(broker_id: int) -> list[tuple[str, Any]]:
     return [
         *commands,
         ("Replication/Replicate", replication_pb2.ReplicaFetchRequest(broker_id=broker_id)),
+        ("Replication/FetchRange", replication_pb2.FetchRangeRequest(broker_id=broker_id)),
         ("Controller/BrokerSession", controller_pb2.BrokerHeartbeat(broker_id=broker_id)),
         ("Controller/ReportStall", controller_pb2.ReportStallRequest(broker_id=broker_id)),
         ("Controller/FollowMetadata", controller_pb2.FollowMetadataRequest(broker_id=broker_id)),

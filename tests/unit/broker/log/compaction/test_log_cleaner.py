@@ -32,7 +32,7 @@ from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition, TopicPartition
-from klamm.proto.records.batch import batches, check_batch
+from klamm.proto.records.batch import HEADER_SIZE, batches, check_batch, parse_header, set_max_timestamp
 
 DAY_MS = 86_400_000
 
@@ -486,11 +486,29 @@ def test_a_new_topic_of_the_same_name_is_not_clean() -> None:
 # -- failures
 
 
-def test_a_damaged_record_makes_a_log_uncleanable_and_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_rule_39_compaction_records_damage_once_and_waits_for_its_repair(caplog: pytest.LogCaptureFixture) -> None:
     disk = filled()
     disk.flush()
     path = next(iter(disk.log.segments)).path
     disk.disk.flip_bit(path, 8 * 70)
+    assert not disk.clean()
+    assert not disk.clean()
+    assert [each.first_offset for each in disk.log.damage.ranges] == [0]
+    assert caplog.text.count("log_damaged partition=topic-0") == 1
+    assert not [name for name in disk.disk.files if name.endswith((".cleaned", ".swap"))]
+    disk.disk.flip_bit(path, 8 * 70)
+    disk.log.damage.examine(0)
+    assert disk.clean()
+
+
+def test_a_record_that_cannot_be_decoded_makes_a_log_uncleanable_and_is_said_once(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    disk = filled()
+    disk.flush()
+    data = disk.disk.files[next(iter(disk.log.segments)).path].data
+    data[HEADER_SIZE] ^= 0x40  # the length of the first record, with a CRC that fits: a producer has sent it so
+    set_max_timestamp(data, parse_header(data).max_timestamp)
     assert not disk.clean()
     assert not disk.clean()
     assert [r.message for r in caplog.records if r.message.startswith("log_uncleanable partition=topic-0")] != []

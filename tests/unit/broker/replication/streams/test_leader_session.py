@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -355,7 +356,7 @@ def test_a_high_watermark_is_not_sent_early_because_somebody_else_is_woken() -> 
 def test_a_slow_partition_does_not_hold_up_its_neighbour() -> None:
     fixture = SessionFixture(partitions=2)
     fixture.append(1)
-    fixture.disk.fail_next("pread", 5, path_end="t-0/00000000000000000000.log")
+    fixture.disk.fail_next("pread", errno.ENOMEM, path_end="t-0/00000000000000000000.log")
     fixture.append(0)
     fixture.arm(at(0, 0), at(0, 1))
     found = {data.partition: data for data in fixture.responses()}

@@ -1,0 +1,1 @@
+"""Fetches damaged ranges from other replicas, and serves theirs (rule 39)."""

@@ -1,0 +1,274 @@
+"""Repairs the damaged replicas of this broker, and tells the status about them (rule 39).
+
+    the replica                                        readers of the range get    the status says
+    has a range that another replica may have          KAFKA_STORAGE_ERROR         DAMAGED
+    has one that all others have said they lack        CORRUPT_MESSAGE             UNREPAIRABLE
+    has had its range given up by the operator         the records after it        nothing; an event tells of it
+
+A damaged replica stays in sync. A leader whose repair takes long offers its leadership to the replicas in sync that
+have no damage, and to no other: so the leadership cannot go round among damaged ones. That is also the way out if the
+range was never committed and no follower has it: the new leader's log ends before it, and this one is truncated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from random import Random
+from typing import TYPE_CHECKING, Any, Final
+
+from ....cluster.image import MetadataImage
+from ....proto.command_pb2 import Command, ReplicaFailedCommand
+from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError, UnsupportedVersionError
+from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ...log.damage import DamagedRange
+from ...log.segments.segment import LOG_SUFFIX, file_name
+from ..problems import ProblemKind
+from ..streams.command_sender import Submit
+from ..streams.transport import ReplicaTransport
+from .replica_repair import ReplicaRepair, brokers_named
+
+if TYPE_CHECKING:
+    from ..partition import Partition
+
+logger = logging.getLogger(__name__)
+
+_AT_ONCE: Final = 4
+_RETRY_MS: Final = 200
+_RETRY_MS_MAX: Final = 5_000
+_HAND_OVER_MS: Final = 3_000
+"""A leader is damaged for this long before it hands over, at most: followers that wait for it must still be in sync."""
+
+
+class _Running:
+    """The work for one damaged replica."""
+
+    def __init__(self, repair: ReplicaRepair) -> None:
+        self.repair: Final = repair
+        self.lock: Final = asyncio.Lock()  # held during an attempt
+        self.wakeup: Final = asyncio.Event()
+        self.failure = ""  # why the last attempt could not write
+
+
+class Repairs:
+    """One per broker."""
+
+    def __init__(
+        self,
+        *,
+        broker_id: BrokerId,
+        broker_epoch: Callable[[], BrokerEpoch],
+        image: Callable[[], MetadataImage],
+        full_brokers: Callable[[], frozenset[BrokerId]],
+        transport: ReplicaTransport,
+        submit: Submit,
+        random: Random,
+        on_ended: Callable[[asyncio.Task[None]], None],
+    ) -> None:
+        """`on_ended` is called with each task that has ended, perhaps because of a bug."""
+        self._broker_id = broker_id
+        self._broker_epoch = broker_epoch
+        self._image = image
+        self._full_brokers = full_brokers
+        self._transport = transport
+        self._submit = submit
+        self._random = random
+        self._on_ended = on_ended
+        self._running: dict[Partition, _Running] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._is_stopped = False
+
+    def watch(self, partition: Partition) -> None:
+        """Repairs this replica from now on, whenever its log has damage."""
+        partition.log.damage.on_found = lambda: self._found(partition)
+        if partition.log.damage:
+            self._found(partition)
+
+    async def shutdown(self) -> None:
+        """Ends the work. Returns when no thread writes any more."""
+        self._is_stopped = True
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def give_up(self, partition: Partition, *, force: bool) -> list[tuple[int, int]]:
+        """Copies what the other replicas have of the damaged ranges, and makes empty offsets of the rest. Returns
+        these as (first offset, end offset). The other replicas that lack them copy them from here.
+
+        :raises PolicyViolationError: a replica that may have the records does not answer, and `force` is not set.
+        :raises KafkaStorageError: the disk failed.
+        """
+        running = self._running.get(partition)
+        if running is None:
+            return []
+        async with running.lock:
+            await running.repair.attempt(self._peers(partition))
+            if partition.log.damage.ranges and running.repair.silent and not force:
+                raise PolicyViolationError(
+                    f"there is no answer from {brokers_named(running.repair.silent)}, where the records may be whole; "
+                    "start it, or use --force"
+                )
+            peers = [peer for peer in self._peers(partition) if peer not in running.repair.silent]
+            given_up = await running.repair.attempt(peers, gives_up=True)
+        for first_offset, end_offset in given_up:
+            logger.error(
+                "records_given_up partition=%s first_offset=%d end_offset=%d", partition, first_offset, end_offset
+            )
+            partition.host.problems.note(
+                partition.topic,
+                partition.key[1],
+                ProblemKind.RECORDS_GIVEN_UP,
+                f"An operator has given up the damaged offsets {first_offset} to {end_offset - 1}.",
+                first_offset=first_offset,
+                end_offset=end_offset,
+            )
+        self._report(partition, running)
+        running.wakeup.set()
+        return given_up
+
+    def _found(self, partition: Partition) -> None:
+        if self._is_stopped or partition.closed is not None:
+            return
+        running = self._running.get(partition)
+        if running is None:
+            running = self._running[partition] = _Running(ReplicaRepair(partition, self._ask))
+            self._start(self._run(partition, running), f"repair-{partition}")
+            self._start(self._hand_over_if_slow(partition, running), f"repair-hand-over-{partition}")
+        running.wakeup.set()
+        self._report(partition, running)
+
+    def _start(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(self._on_ended)
+
+    async def _run(self, partition: Partition, running: _Running) -> None:
+        retry_ms = _RETRY_MS
+        while partition.closed is None and partition.log.damage:
+            async with running.lock, self._slots:
+                running.wakeup.clear()
+                try:
+                    await running.repair.attempt(self._peers(partition))
+                    running.failure = ""
+                except KafkaStorageError as error:
+                    if running.failure != str(error):
+                        logger.error("repair_failed partition=%s error=%s", partition, error)
+                    running.failure = str(error)
+            self._report(partition, running)
+            if partition.log.damage:
+                await asyncio.sleep(_RETRY_MS / 1000)  # even if the attempt itself has found more
+                with suppress(TimeoutError):
+                    async with asyncio.timeout((retry_ms - _RETRY_MS) / 1000):
+                        await running.wakeup.wait()
+                retry_ms = min(2 * retry_ms, _RETRY_MS_MAX)
+        del self._running[partition]
+        partition.log.damage.save_if_possible()
+        self._report(partition, running)
+
+    # -- the other replicas
+
+    def _peers(self, partition: Partition) -> list[BrokerId]:
+        """The other replicas, with those first that are most likely to answer, and followers before the leader."""
+        image = self._image()
+        found = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
+        if found is None:
+            return []
+
+        def rank(peer: BrokerId) -> tuple[bool, bool, bool]:
+            return peer not in partition.host.active_brokers, peer not in found.isr, peer == found.leader
+
+        return sorted((peer for peer in found.replicas if peer != self._broker_id), key=rank)
+
+    async def _ask(self, peer: BrokerId, request: FetchRangeRequest) -> FetchRangeResponse:
+        broker = self._image().brokers.get(peer)
+        if broker is None or broker.endpoint_for_brokers is None:
+            raise NetworkError(f"broker {peer} is not registered")
+        request.broker_id = self._broker_id
+        return await self._transport.fetch_range(broker.endpoint_for_brokers, request)
+
+    async def _hand_over_if_slow(self, partition: Partition, running: _Running) -> None:
+        while True:
+            await asyncio.sleep(min(_HAND_OVER_MS, partition.host.replica_lag_time_max_ms // 3) / 1000)
+            if self._running.get(partition) is not running:
+                return
+            leader, damage = partition.leader, partition.log.damage
+            if leader is None or not (damage.ranges or damage.lacks_state):
+                continue
+            in_sync = leader.state.isr.committed - {self._broker_id}
+            whole = {peer for peer in sorted(in_sync - self._full_brokers()) if await self._is_whole(peer, partition)}
+            if not whole or partition.leader is not leader or not damage:
+                continue
+            logger.warning(
+                "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(whole)
+            )
+            # As on a full disk: this replica stays in sync, and the controllers pass over the brokers that are named.
+            command = ReplicaFailedCommand(
+                broker_id=self._broker_id,
+                broker_epoch=self._broker_epoch(),
+                full_brokers=sorted(set(self._peers(partition)) - whole),
+            )
+            topic_id, number = partition.key
+            command.partitions.add(
+                topic_id=topic_id, partition=number, leader_epoch=leader.leader_epoch, disk_full=True
+            )
+            await self._submit(Command(request_id=self._random.randbytes(16), replica_failed=command))
+
+    async def _is_whole(self, peer: BrokerId, partition: Partition) -> bool:
+        topic_id, number = partition.key
+        try:
+            return (await self._ask(peer, FetchRangeRequest(topic_id=topic_id, partition=number))).is_whole
+        except UnsupportedVersionError:
+            return True  # an older broker hands over at once if it is not
+        except NetworkError:
+            return False
+
+    # -- the status
+
+    def _report(self, partition: Partition, running: _Running) -> None:
+        if partition.closed is not None:
+            return
+        damage, problems, name = partition.log.damage, partition.host.problems, (partition.topic, partition.key[1])
+        ranges = damage.ranges
+        lost = [each for each in ranges if each in damage.unrepairable]
+        waiting = [each for each in ranges if each not in damage.unrepairable]
+        if lost:
+            message = (
+                f"{_described(lost)}, and no other replica has a whole copy. Consumers stop there. Stop the "
+                "broker and put back a copy of the segment, or "
+                f"accept the loss with `klamm partitions give-up-damaged {name[0]} {name[1]}`."
+            )
+            problems.report(
+                *name,
+                ProblemKind.UNREPAIRABLE,
+                message,
+                first_offset=lost[0].first_offset,
+                end_offset=lost[0].end_offset,
+            )
+        else:
+            problems.clear(*name, ProblemKind.UNREPAIRABLE)
+        if running.failure:
+            what_next = f"The repair cannot write: {running.failure}. Check the disk."
+        elif running.repair.silent:
+            what_next = f"The repair waits for {brokers_named(running.repair.silent)}, which must be running."
+        else:
+            what_next = "It is being repaired."
+        if waiting:
+            message = f"{_described(waiting)}. {what_next}"
+            first, end = waiting[0].first_offset, waiting[0].end_offset
+            problems.report(*name, ProblemKind.DAMAGED, message, first_offset=first, end_offset=end)
+        elif damage and not lost:
+            problems.report(*name, ProblemKind.DAMAGED, f"A file of the log must be written again. {what_next}")
+        else:
+            problems.clear(*name, ProblemKind.DAMAGED)
+
+
+def _described(ranges: list[DamagedRange]) -> str:
+    first = ranges[0]
+    more = f", as in {len(ranges) - 1} more place{'s' * (len(ranges) > 2)}" if len(ranges) > 1 else ""
+    file = file_name(first.segment, LOG_SUFFIX)
+    return f"Offsets {first.first_offset} to {first.end_offset - 1} cannot be read ({file}: {first.reason}){more}"

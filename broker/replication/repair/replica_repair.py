@@ -1,0 +1,199 @@
+"""The repair of one replica: asks the others for each damaged range, piece by piece, and has the log take the pieces.
+
+Each piece may come from another replica, so a range is whole again as long as every batch in it is whole somewhere.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from ....proto.errors import ErrorCode, KafkaError, NetworkError, UnsupportedVersionError
+from ....proto.identifiers import NONE_ID, BrokerId
+from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ...log.damage import DamagedRange
+from ...log.log_repair import LogRepair
+from ...log.repair_piece import PeerLog, Piece, checked_piece, empty_piece
+from ...log.scrub import scrub_log
+from ..problems import ProblemKind
+
+if TYPE_CHECKING:
+    from ..partition import Partition
+
+logger = logging.getLogger(__name__)
+
+AskPeer = Callable[[BrokerId, FetchRangeRequest], Awaitable[FetchRangeResponse]]
+"""Raises as `ReplicaTransport.fetch_range`."""
+
+_PIECE_BYTES: Final = 8 << 20
+"""What is gathered before it is written."""
+_EXAMINED_BYTES_MAX: Final = 4 << 20
+"""A range up to this size is read again before it is fetched, because an error of the disk may have passed."""
+
+
+class ReplicaRepair:
+    """One attempt after another, for as long as the replica has damage. Each method may raise KafkaStorageError."""
+
+    def __init__(self, partition: Partition, ask: AskPeer) -> None:
+        self._partition = partition
+        self._log = partition.log
+        self._writer = LogRepair(partition.log)
+        self._ask = ask
+        self.silent: set[BrokerId] = set()  # have not answered in the last attempt
+        self._others_from = NONE_ID  # the lowest offset after a missing one that a peer has offered
+
+    async def attempt(self, peers: Sequence[BrokerId], *, gives_up: bool = False) -> list[tuple[int, int]]:
+        """Repairs what `peers` have. `gives_up`: what they lack becomes empty offsets, which are returned."""
+        log, damage, clock = self._log, self._log.damage, self._partition.host.clock
+        self.silent.clear()
+        given_up: list[tuple[int, int]] = []
+        lacked: set[DamagedRange] = set()
+        for segment in tuple(damage.differing):
+            if await self._writer.restore_file(segment, clock.wall_ms()) and segment.removed:
+                self._note(ProblemKind.FILE_REBUILT, f"{segment.path} was deleted or replaced, and is written again.")
+        offset = 0
+        while not log.closed and (found := next((each for each in damage.ranges if each.end_offset > offset), None)):
+            damaged = self._examined(found)
+            if damaged is not None:
+                rest = await self._repair(damaged, peers, given_up if gives_up else None)
+                if rest is not None and not self.silent:
+                    lacked.add(rest)
+            offset = found.end_offset
+        damage.unrepairable = frozenset(lacked)
+        if damage.lacks_state and not damage.ranges:
+            first_offset, end_offset = self._writer.state_span()
+            await scrub_log(log, first_offset=first_offset, end_offset=end_offset)
+            await self._writer.rebuild_state()
+        return given_up
+
+    def _examined(self, damaged: DamagedRange) -> DamagedRange | None:
+        log, offset = self._log, max(damaged.first_offset, self._log.log_start_offset)
+        if damaged.end_position - damaged.position <= _EXAMINED_BYTES_MAX:
+            try:
+                log.damage.examine(offset)
+            except OSError as error:
+                raise log.storage.error(f"offset {offset} cannot be read", error) from error
+        return log.damage.at(offset)
+
+    async def _repair(
+        self, damaged: DamagedRange, peers: Sequence[BrokerId], given_up: list[tuple[int, int]] | None
+    ) -> DamagedRange | None:
+        """Returns the rest of the range, if no peer that answers has its first batch."""
+        log, first_offset, size_bytes = self._log, damaged.first_offset, 0
+        sources: set[BrokerId] = set()
+        rest: DamagedRange | None = damaged
+        lacked = None
+        while rest is not None and lacked is None:
+            truncations, offset = log.truncations, max(rest.first_offset, log.log_start_offset)
+            piece = await self._gather(offset, rest.end_offset, peers, sources)
+            if log.truncations != truncations or rest not in log.damage.ranges:
+                break
+            is_fetched = piece is not None
+            if piece is None and given_up is not None:
+                end = rest.end_offset if self._others_from == NONE_ID else min(self._others_from, rest.end_offset)
+                piece = empty_piece(offset, end, log.epoch_cache)
+            if piece is None:
+                lacked = rest
+            elif await self._writer.apply(rest, piece, self._partition.host.clock.wall_ms()):
+                if is_fetched:
+                    size_bytes += len(piece.records)
+                elif given_up is not None:
+                    given_up.append((piece.first_offset, piece.next_offset))
+                rest = log.damage.at(piece.next_offset) if piece.next_offset < rest.end_offset else None
+            else:
+                break
+        if sources and log.damage.at(max(first_offset, log.log_start_offset)) is None:
+            self._repaired(damaged, damaged.end_offset if rest is None else rest.first_offset, size_bytes, sources)
+        return lacked
+
+    async def _gather(
+        self, offset: int, end_offset: int, peers: Sequence[BrokerId], sources: set[BrokerId]
+    ) -> Piece | None:
+        """Returns the batches from `offset` on that the first peer with any has."""
+        self._others_from = NONE_ID
+        for peer in peers:
+            piece = await self._fetch(peer, offset, end_offset)
+            if piece is None:
+                continue
+            while piece.next_offset < end_offset and len(piece.records) < _PIECE_BYTES:
+                more = await self._fetch(peer, piece.next_offset, end_offset)
+                if more is None:
+                    break
+                is_compacted = piece.is_compacted or more.is_compacted
+                piece = Piece(
+                    piece.first_offset, more.next_offset, piece.records + more.records, is_compacted, more.peer
+                )
+            sources.add(peer)
+            return piece
+        return None
+
+    async def _fetch(self, peer: BrokerId, offset: int, end_offset: int) -> Piece | None:
+        if peer in self.silent:
+            return None
+        log, (topic_id, number) = self._log, self._partition.key
+        anchor = min(end_offset, log.log_end_offset - 1)
+        epoch = log.epoch_cache.epoch_for_offset(anchor)
+        request = FetchRangeRequest(
+            topic_id=topic_id,
+            partition=number,
+            offset=offset,
+            end_offset=end_offset,
+            epoch=NONE_ID if epoch is None else epoch,
+        )
+        try:
+            response = await self._ask(peer, request)
+            if response.error_code:
+                raise NetworkError(ErrorCode.of(response.error_code).name)
+        except (NetworkError, UnsupportedVersionError) as error:
+            logger.debug("repair_unanswered partition=%s peer=%d error=%s", self._partition, peer, error)
+            self.silent.add(peer)
+            return None
+        records = response.records
+        if not records:
+            if response.next_offset > offset and not offset < self._others_from < response.next_offset:
+                self._others_from = response.next_offset
+            return None
+        peer_log = PeerLog(
+            response.epoch_end_offset > anchor,
+            response.offset_gaps,
+            response.cleaned_to,
+            response.cleaned_by,
+            response.cleaned_by_epoch,
+        )
+        try:
+            is_log_start = offset == log.log_start_offset
+            return checked_piece(
+                records, offset, end_offset, epochs=log.epoch_cache, peer=peer_log, is_log_start=is_log_start
+            )
+        except KafkaError as error:
+            logger.warning("repair_refused partition=%s peer=%d error=%s", self._partition, peer, error)
+            return None
+
+    def _repaired(self, damaged: DamagedRange, end_offset: int, size_bytes: int, sources: set[BrokerId]) -> None:
+        logger.warning(
+            "log_repaired partition=%s first_offset=%d end_offset=%d bytes=%d from=%s",
+            self._partition,
+            damaged.first_offset,
+            end_offset,
+            size_bytes,
+            sorted(sources),
+        )
+        self._partition.host.problems.note(
+            self._partition.topic,
+            self._partition.key[1],
+            ProblemKind.REPAIRED,
+            f"Offsets {damaged.first_offset} to {end_offset - 1} were damaged ({damaged.reason}). "
+            f"They were copied from {brokers_named(sources)}.",
+            first_offset=damaged.first_offset,
+            end_offset=end_offset,
+            size_bytes=size_bytes,
+        )
+
+    def _note(self, kind: ProblemKind.ValueType, message: str) -> None:
+        self._partition.host.problems.note(self._partition.topic, self._partition.key[1], kind, message)
+
+
+def brokers_named(brokers: set[BrokerId]) -> str:
+    """Such as "broker 2" or "brokers 2, 3"."""
+    return f"broker{'s' * (len(brokers) > 1)} {', '.join(map(str, sorted(brokers)))}"

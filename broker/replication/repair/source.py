@@ -1,0 +1,54 @@
+"""What a replica sends to another one that repairs a damaged range. Leader or follower, in sync or not: any may help.
+
+It sends the batches that it has whole, and its reads check them as all reads do. Whether they belong to the history of
+the other replica is decided there (`log/repair_piece.py`).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from ....proto.errors import ErrorCode, KafkaStorageError
+from ....proto.identifiers import NONE_ID, LeaderEpoch, Offset
+from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ...log.errors import LogCorruptError
+from ...log.partition_log import PartitionLog
+
+if TYPE_CHECKING:
+    from ..partition import Partition
+
+RESPONSE_BYTES_MAX: Final = 4 << 20
+"""The first batch is sent even if it is larger."""
+
+
+def serve_range(partition: Partition | None, request: FetchRangeRequest) -> FetchRangeResponse:
+    """Returns whole batches from the requested offset on. Without an error, no records mean that this replica lacks
+    that offset.
+    """
+    if partition is None or partition.closed is not None or partition.log.closed:
+        return FetchRangeResponse(error_code=ErrorCode.UNKNOWN_TOPIC_ID)
+    log = partition.log
+    response = FetchRangeResponse(next_offset=NONE_ID, offset_gaps=log.offset_gaps.allowed, cleaned_to=log.cleaned_to)
+    try:
+        if request.offset < log.log_start_offset:
+            response.next_offset = log.log_start_offset
+        elif request.offset < min(request.end_offset, log.log_end_offset):
+            response.records = _read(log, Offset(request.offset), Offset(min(request.end_offset, log.log_end_offset)))
+    except LogCorruptError:
+        damaged = log.damage.at(request.offset)
+        response.next_offset = request.offset + 1 if damaged is None else damaged.end_offset
+    except KafkaStorageError as error:
+        return FetchRangeResponse(error_code=error.error_code)
+    epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(request.epoch))
+    response.epoch_end_offset = end_offset if epoch == request.epoch else NONE_ID
+    if response.offset_gaps:
+        response.cleaned_by = min(max(log.cleaned_to, log.cleaned_by), log.log_end_offset)
+        response.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(response.cleaned_by - 1) or 0
+    response.is_whole = not log.damage and log.failure is None
+    return response
+
+
+def _read(log: PartitionLog, offset: Offset, end_offset: Offset) -> bytes:
+    """If no batch lies within these offsets, the next one shows why: it follows a gap, or reaches past their end."""
+    records = log.read(offset, max_bytes=RESPONSE_BYTES_MAX, end_offset=end_offset)
+    return records or log.read(offset, max_bytes=0, end_offset=log.log_end_offset)

@@ -1,0 +1,306 @@
+"""A damaged range is recorded, the rest is served, and the batches of another log are put in its place (rule 39)."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+
+import pytest
+from harness.fake_file_system import FakeFileSystem, Killed
+from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line, table
+from harness.log_builder import DIRECTORY, NOW_MS, append, content, end, new_log, offsets, reopened, write
+from harness.record_batches import record_batch
+from klamm.broker.log.damage import DAMAGE_FILE
+from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
+from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_repair import LogRepair
+from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.repair_piece import PeerLog, checked_piece, epochs_with
+from klamm.broker.log.scrub import check_files, scrub_log
+from klamm.proto.errors import CorruptRecordError, KafkaStorageError
+from klamm.proto.identifiers import LeaderEpoch, Offset
+from klamm.proto.records.batch import filler
+
+CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
+COUNT = 40
+Harm = Callable[[FakeFileSystem, str], None]
+
+
+def _filled() -> tuple[FakeFileSystem, PartitionLog]:
+    disk = FakeFileSystem()
+    log = new_log(disk, CONFIG)
+    for number in range(COUNT):
+        append(log, b"%02d" % number, b"more", epoch=number // 15, timestamp=1_000 + number)
+    log.close()
+    return disk, _reopened(disk)
+
+
+def _reopened(disk: FakeFileSystem) -> PartitionLog:
+    return reopened(disk, CONFIG, clean=True, recovery_point=2 * COUNT, log_start_offset=0)
+
+
+def _path(log: PartitionLog, number: int) -> str:
+    return list(log.segments)[number].path
+
+
+def _scrub(log: PartitionLog) -> list[tuple[int, int]]:
+    return [(each.first_offset, each.end_offset) for each in run_in_line(scrub_log(log))]
+
+
+def _repair(log: PartitionLog, peer: PartitionLog, max_bytes: int = 1 << 20) -> int:
+    """Returns the bytes that were copied."""
+    size = 0
+    while log.damage.ranges:
+        damaged = log.damage.ranges[0]
+        offset = max(damaged.first_offset, log.log_start_offset)
+        records = peer.read(Offset(offset), max_bytes=max_bytes, end_offset=peer.log_end_offset)
+        about = PeerLog(True, peer.offset_gaps.allowed, peer.cleaned_to, peer.cleaned_by)
+        is_start = offset == log.log_start_offset
+        piece = checked_piece(
+            records, offset, damaged.end_offset, epochs=log.epoch_cache, peer=about, is_log_start=is_start
+        )
+        assert run_in_line(LogRepair(log).apply(damaged, piece, NOW_MS))
+        size += len(piece.records)
+    run_in_line(LogRepair(log).rebuild_state())
+    return size
+
+
+def _served(log: PartitionLog) -> dict[int, bytes]:
+    found = {}
+    for offset in range(log.log_start_offset, log.log_end_offset):
+        with suppress(LogCorruptError):
+            found[offset] = log.read(Offset(offset), max_bytes=0, end_offset=log.log_end_offset)
+    return found
+
+
+def _wipe(disk: FakeFileSystem, path: str) -> None:
+    disk.files[path].data[100:400] = bytes(300)
+
+
+def _shorten(disk: FakeFileSystem, path: str) -> None:
+    del disk.files[path].data[130:]
+
+
+HARMS: dict[str, Harm] = {
+    "bit": lambda disk, path: disk.flip_bit(path, 8 * 150),
+    "base offset": lambda disk, path: disk.flip_bit(path, 8 * 7),
+    "length": lambda disk, path: disk.flip_bit(path, 8 * 11),
+    "epoch": lambda disk, path: disk.flip_bit(path, 8 * 15 + 3),
+    "zeros": _wipe,
+    "sector": lambda disk, path: disk.fail_sector(path, 0, 200),
+    "short": _shorten,
+    "deleted": lambda disk, path: disk.remove(path),
+}
+
+
+@pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
+@pytest.mark.parametrize("number", [0, 1, -1], ids=["first", "middle", "active"])
+@pytest.mark.parametrize("harm", HARMS)
+def test_rule_39_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, max_bytes: int) -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    whole = _served(peer)
+    HARMS[harm](disk, _path(log, number))
+    served = _served(log)
+    (damaged,) = log.damage.ranges
+    assert served == {
+        offset: whole[offset] for offset in whole if not damaged.first_offset <= offset < damaged.end_offset
+    }
+    assert _repair(log, peer, max_bytes) == len(content(peer, damaged.first_offset, damaged.end_offset))
+    assert _served(log) == whole and not log.damage and not _scrub(log)
+    assert f"{DIRECTORY}/{DAMAGE_FILE}" not in disk.files
+    for each in (log, peer):
+        append(each, b"next", epoch=2, timestamp=2_000)
+    log.close()
+    again = _reopened(disk)
+    assert content(again) == content(peer) and not _scrub(again)
+    assert [again.offset_for_timestamp(1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_rule_39_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
+    disk, log = _filled()
+    assert not _scrub(log)
+    HARMS[harm](disk, _path(log, 1))
+    for segment in log.segments:
+        segment.close_file()
+    assert len(_scrub(log)) == len(log.damage.ranges) == 1
+
+
+@pytest.mark.parametrize("harm", ["bit", "sector", "short"])
+def test_rule_39_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
+    _, peer = _filled()
+    whole = _served(peer)
+    for steps in range(100):
+        disk, log = _filled()
+        HARMS[harm](disk, _path(log, 1))
+        before = _served(log)
+        disk.changes_until_kill = steps
+        with suppress(Killed):
+            _repair(log, peer)
+            break
+        if harm == "bit":  # a power cut of the fake disk would shorten a file that was only overwritten
+            disk.crash()
+        else:
+            disk.power_cut(Random(steps))
+        again = _reopened(disk)
+        assert before.items() <= _served(again).items() <= whole.items()
+        _repair(again, peer)
+        assert _served(again) == whole
+    assert 0 < steps < 99
+
+
+def test_a_restart_remembers_where_the_damage_is() -> None:
+    disk, log = _filled()
+    HARMS["bit"](disk, _path(log, 1))
+    found = _scrub(log)
+    log.close()
+    assert [(each.first_offset, each.end_offset) for each in _reopened(disk).damage.ranges] == found != []
+
+
+def test_a_disk_that_does_not_take_the_bytes_in_place_gets_a_new_file() -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    path = _path(log, 1)
+    HARMS["bit"](disk, path)
+    _scrub(log)
+    old = disk.files[path]
+    disk.fail_next("pwrite", errno.EIO, path_end=".log")
+    _repair(log, peer)
+    assert disk.files[path] is not old and content(log) == content(peer)
+
+
+def test_a_repair_that_finds_no_space_changes_nothing() -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    HARMS["sector"](disk, _path(log, 1))
+    before = _served(log)
+    disk.fail_next("pwrite", errno.ENOSPC, path_end=".log.tmp")
+    with pytest.raises(KafkaStorageError):
+        _repair(log, peer)
+    assert _served(log) == before and log.failure is None
+    assert not [path for path in disk.files if path.endswith(".tmp")]
+    _repair(log, peer)
+    assert content(log) == content(peer)
+
+
+@pytest.mark.parametrize("number", [1, -1], ids=["middle", "active"])
+def test_a_file_that_is_deleted_while_it_is_open_is_written_again_without_a_peer(number: int) -> None:
+    disk, log = _filled()
+    whole = content(log)
+    disk.remove(_path(log, number))
+    check_files(log)
+    (segment,) = log.damage.differing
+    assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS)) and not log.damage
+    log.close()
+    assert content(_reopened(disk)) == whole
+
+
+def test_a_truncation_within_a_damaged_range_keeps_the_log_end_right() -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    HARMS["zeros"](disk, _path(log, -1))
+    ((first, _),) = _scrub(log)
+    for each in (log, peer):
+        each.truncate_to(Offset(first + 2))
+        append(each, b"next", epoch=3)
+    assert _scrub(log) == [(first, first + 2)]
+    with pytest.raises(LogCorruptError):
+        append(log, b"idempotent", epoch=3, producer_id=1, base_sequence=0)
+    _repair(log, peer)
+    assert content(log) == content(peer)
+    append(log, b"idempotent", epoch=3, producer_id=1, base_sequence=0)
+
+
+def test_rule_39_nothing_is_served_that_depends_on_a_damaged_marker_until_it_is_repaired() -> None:
+    disk, peer = FakeFileSystem(), new_log(FakeFileSystem(), CONFIG)
+    log = new_log(disk, CONFIG)
+    for each in (log, peer):
+        write(each, 7, b"aborted")
+        marker = each.size_bytes
+        end(each, 7, commits=False)
+        write(each, 7, b"committed", sequence=1)
+        end(each, 7)
+        append(each, b"plain")
+        append(each, b"truncated")
+    disk.flip_bit(_path(log, 0), 8 * (marker + 45))
+    _scrub(log)
+    log.truncate_to(Offset(5))
+    log.close()
+    log = reopened(disk, CONFIG, clean=True, recovery_point=5)  # with a snapshot that lacks the marker
+    with pytest.raises(LogCorruptError):
+        log.damage.check_outcomes(content(log, 0, 1))
+    log.damage.check_outcomes(content(log, 4, 5))
+    _repair(log, peer)
+    assert not log.damage and log.last_stable_offset(Offset(5)) == 5
+    assert log.aborted_transactions(Offset(0), Offset(5)) == [(7, 0)]
+
+
+def test_retention_waits_at_a_range_that_may_be_repaired() -> None:
+    disk, log = _filled()
+    HARMS["bit"](disk, _path(log, 1))
+    _scrub(log)
+    base_offset = list(log.segments)[1].base_offset
+    log.update_config(LogConfig(retention_ms=1))
+    log.pass_old_segments(NOW_MS, log.log_end_offset)
+    assert log.log_start_offset == base_offset
+    log.damage.unrepairable = frozenset(log.damage.ranges)
+    log.pass_old_segments(NOW_MS, log.log_end_offset)
+    assert log.log_start_offset == log.log_end_offset and not log.damage
+
+
+def test_the_scrub_rebuilds_an_index_that_does_not_fit() -> None:
+    disk, log = _filled()
+    path = _path(log, 1).replace(".log", ".index")
+    before = bytes(disk.files[path].data)
+    disk.flip_bit(path, 8 * 15)
+    assert not _scrub(log)
+    assert disk.files[path].data == before
+
+
+@pytest.mark.parametrize("compacted", ["this log", "the peer", "both"])
+@pytest.mark.parametrize("harm", ["bit", "short"])
+def test_rule_39_a_peer_may_have_compacted_more_or_less(harm: str, compacted: str) -> None:
+    own, peer = CleanedDisk(), CleanedDisk()
+    for disk in (own, peer):
+        for number in range(60):
+            append_keyed(disk.log, (b"key %d" % (number if number % 3 else 0), b"%d" % number))
+    expected = table(peer.log)
+    assert compacted == "the peer" or own.clean()
+    assert compacted == "this log" or peer.clean()
+    HARMS[harm](own.disk, _path(own.log, 0))
+    assert _scrub(own.log) and not own.clean()
+    _repair(own.log, peer.log)
+    assert table(own.log) == expected and not _scrub(own.log)
+    own = own.restarted(clean=True)
+    own.clean()
+    assert table(own.log) == expected and not _scrub(own.log)
+
+
+# -- the checks of a piece
+
+EPOCHS = EpochCache([EpochEntry(LeaderEpoch(1), Offset(0)), EpochEntry(LeaderEpoch(3), Offset(10))])
+
+
+def _batches(*bases: int, epoch: int = 3) -> bytes:
+    return b"".join(bytes(record_batch([b"a", b"b"], base_offset=base, leader_epoch=epoch)) for base in bases)
+
+
+@pytest.mark.parametrize(
+    "records",
+    [_batches(10, epoch=2), _batches(12), _batches(9), _batches(10, 12, 14), _batches(10)[:-1] + b"!"],
+    ids=["another history", "a gap", "begins before", "ends after", "a wrong CRC"],
+)
+def test_rule_39_batches_that_do_not_fit_are_refused(records: bytes) -> None:
+    with pytest.raises(CorruptRecordError):
+        checked_piece(records, 10, 15, epochs=EPOCHS, peer=PeerLog(), is_log_start=False)
+
+
+def test_a_peer_with_the_same_history_corrects_where_an_epoch_begins() -> None:
+    records = _batches(10, epoch=1) + _batches(12, epoch=2)
+    piece = checked_piece(records, 10, 14, epochs=EPOCHS, peer=PeerLog(shares_history=True), is_log_start=False)
+    assert epochs_with(piece, EPOCHS) == ((1, 0), (2, 12), (3, 14))
+
+
+def test_offsets_that_a_peer_has_given_up_are_cut_to_the_range() -> None:
+    piece = checked_piece(filler(10, 30, 3), 12, 14, epochs=EPOCHS, peer=PeerLog(), is_log_start=False)
+    assert offsets(piece.records) == [(12, 14)]

@@ -1,0 +1,187 @@
+"""Replicas repair each other: replica managers over real logs and the real controller decisions, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Callable, Coroutine
+from random import Random
+from typing import Any
+
+import pytest
+from harness.fetching import fetch_from
+from harness.record_batches import record_batch
+from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.partition_request import FetchOutcome, PartitionFetch, PartitionProduce
+from klamm.broker.replication.problems import ProblemKind
+from klamm.broker.replication.replica_manager import ReplicaManager
+from klamm.proto.errors import ErrorCode, PolicyViolationError
+from klamm.proto.identifiers import BrokerId, Offset
+from klamm.proto.records.batch import batches
+from simulator.worlds.replicas import ReplicaWorld
+
+COUNT = 10
+SIZE = len(record_batch([b"value"]))
+
+
+class Replicas:
+    """The partition t-0, with one record in each of its batches. Broker 1 leads at first."""
+
+    def __init__(self, world: ReplicaWorld) -> None:
+        self.world = world
+
+    def manager(self, number: int) -> ReplicaManager:
+        manager = self.world.brokers[BrokerId(number)].manager
+        assert manager is not None
+        return manager
+
+    def __getitem__(self, number: int) -> Partition:
+        partition = self.manager(number).partitions.get("t", 0)
+        assert partition is not None
+        return partition
+
+    def file(self, number: int) -> bytearray:
+        broker = self.world.brokers[BrokerId(number)]
+        return broker.disk.files[broker.segment("t", 0)].data
+
+    def damage(self, number: int, *offsets: int) -> None:
+        for offset in offsets:
+            self.file(number)[offset * SIZE + 65] ^= 1
+
+    def problems(self, number: int) -> list[int]:
+        return [problem.kind for problem in self[number].host.problems.current()]
+
+    async def produce(self, number: int = 1, acks: int = -1) -> ErrorCode:
+        request = PartitionProduce("t", None, 0, None, bytes(record_batch([b"value"], timestamps=self.world.now_ms)))
+        return (await self.manager(number).appender.produce([request], acks, 1_000))[0].error
+
+    async def fetch(self, offset: int, number: int = 1) -> FetchOutcome:
+        request = PartitionFetch("t", None, 0, None, Offset(offset), 1 << 20, None)
+        return (await fetch_from(self.manager(number).reader, [request], 0, 1, 1 << 20))[0]
+
+    async def offsets(self, offset: int = 0, number: int = 1) -> list[int]:
+        records = (await self.fetch(offset, number)).records
+        return [header.base_offset for _, header in batches(records) if header.record_count]
+
+
+def simulated(test: Callable[[Replicas], Coroutine[Any, Any, None]], brokers: tuple[int, ...] = (1, 2, 3)) -> None:
+    async def main(loop: VirtualLoop) -> None:
+        world = ReplicaWorld(loop, Random(7))
+        await world.start()
+        replicas = Replicas(world)
+        world.create_topic("t", [list(brokers)], retention_ms="-1")
+        await world.until(lambda: all(replicas.manager(number).partitions.get("t", 0) for number in brokers))
+        for _ in range(COUNT):
+            assert await replicas.produce() is ErrorCode.NONE
+        await test(replicas)
+        await world.stop()
+        assert not world.errors
+
+    run_virtual(main)
+
+
+def test_rule_39_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> None:
+    async def test(replicas: Replicas) -> None:
+        whole = bytes(replicas.file(1))
+        replicas.damage(1, 3, 4, 5)
+        replicas.damage(2, 3, 5)
+        replicas.damage(3, 4)
+        assert await replicas.offsets() == [0, 1, 2]
+        assert (await replicas.fetch(3)).error is ErrorCode.KAFKA_STORAGE_ERROR
+        assert replicas.problems(1) == [ProblemKind.DAMAGED]
+        assert await replicas.offsets(6) == [6, 7, 8, 9]
+        await replicas.world.until(lambda: all(replicas.file(number) == whole for number in (1, 2, 3)))
+        await replicas.world.until(lambda: not any(replicas.problems(number) for number in (1, 2, 3)))
+        assert replicas.world.partition("t", 0).partition_epoch == 0, "neither the leader nor the ISR has changed"
+        assert replicas[1].host.problems.event_bytes[ProblemKind.REPAIRED] == 3 * SIZE
+
+    simulated(test)
+
+
+def test_rule_39_the_scrub_finds_a_flipped_bit_on_a_follower() -> None:
+    async def test(replicas: Replicas) -> None:
+        replicas.damage(2, 4)
+        await replicas.world.until(lambda: replicas.file(2) == replicas.file(1))
+
+    simulated(test)
+
+
+def test_rule_39_without_a_whole_copy_consumers_get_an_error_until_the_operator_gives_the_range_up() -> None:
+    async def test(replicas: Replicas) -> None:
+        replicas.damage(1, 3, 4, 5)
+        replicas.damage(2, 4)
+        await replicas.fetch(3)
+        await replicas.world.until(lambda: replicas.problems(1) == replicas.problems(2) == [ProblemKind.UNREPAIRABLE])
+        assert (await replicas.fetch(4)).error is ErrorCode.CORRUPT_MESSAGE
+        assert await replicas.produce() is ErrorCode.NONE
+        await asyncio.sleep(30)
+        assert replicas.world.partition("t", 0).partition_epoch == 0, "no replica is better than the leader"
+        assert await replicas.manager(1).partitions.repairs.give_up(replicas[1], force=False) == [(4, 5)]
+        assert await replicas.offsets() == [0, 1, 2, 3, 5, 6, 7, 8, 9, 10]
+        await replicas.world.until(lambda: not replicas.problems(1) and not replicas.problems(2))
+        assert replicas.file(2) == replicas.file(1)
+
+    simulated(test, (1, 2))
+
+
+def test_rule_39_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent() -> None:
+    async def test(replicas: Replicas) -> None:
+        replicas.world.cut(1, 2, break_streams=True)
+        replicas.damage(1, 3)
+        await replicas.fetch(3)
+        await asyncio.sleep(5)
+        assert (await replicas.fetch(3)).error is ErrorCode.KAFKA_STORAGE_ERROR
+        assert "waits for broker 2" in replicas[1].host.problems.current()[0].message
+        repairs = replicas.manager(1).partitions.repairs
+        with pytest.raises(PolicyViolationError, match="no answer from broker 2"):
+            await repairs.give_up(replicas[1], force=False)
+        assert await repairs.give_up(replicas[1], force=True) == [(3, 4)]
+
+    simulated(test, (1, 2))
+
+
+def test_rule_39_a_leader_that_cannot_write_its_repair_hands_over_to_a_whole_replica_and_stays_in_sync() -> None:
+    async def test(replicas: Replicas) -> None:
+        for number in (1, 2):
+            disk = replicas.world.brokers[BrokerId(number)].disk
+            disk.fail_sector(f"/broker-{number}/t-0/{0:020d}.log", 0, 10)
+            for _ in range(100):
+                disk.fail_next("open", errno.EROFS, path_end=".log.tmp")
+        await replicas.fetch(0)
+        await replicas.world.until(lambda: replicas[3].leader is not None)
+        await asyncio.sleep(30)
+        image = replicas.world.partition("t", 0)
+        assert (image.leader, image.leader_epoch, len(image.isr)) == (3, 1, 3)
+        assert await replicas.offsets(number=3) == list(range(COUNT))
+        assert "cannot write" in replicas[1].host.problems.current()[0].message
+        replicas.world.brokers[BrokerId(1)].disk.heal()
+        await replicas.world.until(lambda: not replicas.problems(1))
+
+    simulated(test)
+
+
+def test_rule_39_a_damaged_batch_that_no_follower_has_yet_goes_with_the_leadership() -> None:
+    async def test(replicas: Replicas) -> None:
+        assert await replicas.produce(acks=1) is ErrorCode.NONE
+        replicas.damage(1, COUNT)
+        await replicas.world.until(lambda: replicas[2].leader is not None)
+        await replicas.world.until(lambda: not replicas.problems(1))
+        assert await replicas.produce(2) is ErrorCode.NONE
+        assert replicas.file(1) == replicas.file(2)
+
+    simulated(test)
+
+
+def test_a_follower_that_needs_what_its_leader_lacks_waits_for_the_repair() -> None:
+    async def test(replicas: Replicas) -> None:
+        replicas.world.cut(1, 3, break_streams=True)
+        await replicas.world.until(lambda: replicas[1].leader is not None)
+        await replicas.produce()
+        await replicas.world.until(lambda: replicas[1].high_watermark == COUNT + 1)
+        replicas.damage(1, COUNT)
+        replicas.world.mend_all()
+        await replicas.world.until(lambda: replicas.file(1) == replicas.file(2) == replicas.file(3))
+        assert replicas.world.partition("t", 0).leader_epoch == 0
+
+    simulated(test)
