@@ -11,6 +11,7 @@ from pathlib import Path
 from random import Random
 
 from harness.bad_sectors import BadSectors
+from klamm.controller.raft.contract import WAY_OUT, DataFolderError
 from klamm.controller.raft.durable_files import JournalFile, Lock
 
 SECTOR = 512
@@ -128,7 +129,10 @@ class MemoryDisk:
         file = self._files.get(path)
         if file is None:
             return None
-        file.bad.check(0, len(file.current), path)
+        try:
+            file.bad.check(0, len(file.current), path)
+        except OSError as error:  # as `DiskFiles` does
+            raise DataFolderError(f"{path}: the disk cannot read the file ({error.strerror}). {WAY_OUT}") from error
         return bytes(file.current)
 
     def replace(self, path: Path, data: bytes) -> None:

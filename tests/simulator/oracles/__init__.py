@@ -524,10 +524,9 @@ class Oracles:
             self.durability.shortened(node.broker_id, partition)
 
     def clocks_are_far_off(self) -> bool:
-        """True if some node's wall clock was moved by more than a day."""
-        return any(
-            abs(node.process.wall_offset_ms) > 86_400_000 for node in self.world.nodes if node.process is not None
-        )
+        """True if the clocks of several nodes were moved by more than a day. One alone deletes nothing (rule 42)."""
+        offsets_ms = (node.process.wall_offset_ms for node in self.world.nodes if node.process is not None)
+        return sum(abs(offset_ms) > 86_400_000 for offset_ms in offsets_ms) > 1
 
     def check_offsets(self, broker_id: int, shard: GroupShard) -> None:
         """Checks a coordinator's offsets, when it starts to serve and at the end."""

@@ -13,7 +13,7 @@ a replica alone for as long as its segments are damaged, and no longer.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.leader_replica import LeaderReplica
@@ -35,7 +35,6 @@ from simulator.worlds.cluster import BrokerNode
 if TYPE_CHECKING:
     from simulator.oracles import Oracles
 
-_DAY_MS: Final = 86_400_000
 
 
 class DurabilityOracle:
@@ -116,10 +115,9 @@ class DurabilityOracle:
 
     def note_retention(self) -> None:
         """Records are never old enough for retention by time, unless several clocks say so."""
-        image, nodes = self._oracles.metadata.image, self._world.nodes
-        ahead = sum(node.process is not None and node.process.wall_offset_ms > _DAY_MS for node in nodes)
+        image, is_due = self._oracles.metadata.image, self._oracles.clocks_are_far_off()
         for topic, state in image.partitions():
-            if ahead > 1 or image.topic_config(topic.name).retention_bytes >= 0:
+            if is_due or image.topic_config(topic.name).retention_bytes >= 0:
                 self._retained.add(topic.name)
             if topic.name in self._retained:
                 known, deletions = self._copies.of(state.topic_id_partition), self._deletions(state)

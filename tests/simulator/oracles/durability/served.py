@@ -1,4 +1,4 @@
-"""Rule 45: nothing wrong is served in the place of a committed record. It checks every response to a fetch.
+"""Rule 45: nothing wrong is served in the place of a committed record. It checks every fetch, and every lookup of a time.
 
 A response holds only records that a leader has appended there. It leaves out none that retention or compaction had no
 right to remove: so no deleted key comes back. Under read_committed it shows exactly the committed ones.
@@ -6,13 +6,15 @@ right to remove: so no deleted key comes back. Under read_committed it shows exa
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from klamm.broker.replication import offset_lookup
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.partition import Partition
-from klamm.broker.replication.partition_request import Fetch, FetchOutcome
+from klamm.broker.replication.partition_request import Fetch, FetchOutcome, ListOffsetOutcome
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicIdPartition
+from klamm.proto.records.batch import parse_header
 from simulator.damage.copies import PartitionRecords, Record, segments_of
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.transactions.committed_reader import committed_records
@@ -28,6 +30,7 @@ class ServedOracle:
         self._oracles, self._copies = oracles, oracles.world.damage.copies
         self._excused: set[TopicIdPartition] = set()
         hooks.after(Reader, "read", self._read)
+        hooks.after(offset_lookup, "_list_offset", self._looked_up)
 
     def excuse(self, partition: TopicIdPartition) -> None:
         """A leader lacks committed records, and rightly so. From now on its replicas may have different histories."""
@@ -42,6 +45,27 @@ class ServedOracle:
             if replica is not None and (wrong := self._what_is_wrong(replica, request.fetch_offset, outcome)):
                 where = f"broker {replica.host.broker_id} was asked for {replica} from {request.fetch_offset} on"
                 self._oracles.findings.report(45, f"{where}, and {wrong}")
+
+    def _looked_up(self, outcome: ListOffsetOutcome, replica: Partition, timestamp: int, *_: Any) -> None:
+        """A consumer that starts at a time skips all that lies before the offset that it is told."""
+        key = replica.topic_id_partition
+        if outcome.error or timestamp < 0 or key in self._excused:
+            return
+        known = self._copies.of(key)
+        end_offset = replica.last_stable_offset if outcome.offset is None else outcome.offset
+        for batch in known.batches.values():
+            header, records = parse_header(batch), known.records_in(batch)
+            if header.next_offset > end_offset or header.max_timestamp < timestamp or header.is_control:
+                continue
+            if all(each in known.committed for each in records) and self._are_needed(known, records):
+                where = f"broker {replica.host.broker_id} was asked for the time {timestamp} in {replica}"
+                self._oracles.findings.report(45, f"{where}, and named offset {outcome.offset}, after {records[-1]}")
+                return
+
+    def _are_needed(self, known: PartitionRecords, records: tuple[Record, ...]) -> bool:
+        assert self._oracles.durability is not None
+        self._oracles.durability.note_retention()
+        return all(map(known.is_needed, records))
 
     def _what_is_wrong(self, replica: Partition, offset: int, outcome: FetchOutcome) -> str | None:
         key = replica.topic_id_partition
