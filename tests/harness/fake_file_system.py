@@ -102,6 +102,7 @@ class FakeFileSystem:
             self._durable_folders.add(folder)
             folder = _parent(folder)
         file = self._durable_names.setdefault(_parent(path), {})[path] = self.files.setdefault(path, _File())
+        file.modified_ms = file.modified_ms or self.now_ms
         file.data[:], file.durable, file.bad = content, content, None
 
     def lose_folder(self, path: str) -> None:

@@ -173,13 +173,25 @@ class ControllerNode(Node):
         self.disk.lose_power()
 
 
+class _BrokerDisk(FakeFileSystem):
+    """Stamps files by the clock of whoever writes them. Retention goes by that if a record's time is in the future."""
+
+    @property
+    def now_ms(self) -> int:
+        return time.time_ns() // 1_000_000
+
+    @now_ms.setter
+    def now_ms(self, _: int) -> None:
+        pass
+
+
 class BrokerNode(Node):
     """One broker."""
 
     def __init__(self, world: ClusterWorld, broker_id: int) -> None:
         super().__init__(world, f"broker-{broker_id}", f"10.0.1.{broker_id}")
         self.broker_id = broker_id
-        self.disk = FakeFileSystem()
+        self.disk = _BrokerDisk()
         self.server: BrokerServer | None = None
         self.serving = False
         self.lost_data_in_epoch = -1  # the last broker epoch that ended with a power cut
