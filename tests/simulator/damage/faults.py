@@ -212,7 +212,7 @@ def shift_clock(world: ClusterWorld, random: Random) -> None:
 
 def reset_clocks(world: ClusterWorld, _: Random) -> None:
     for node in world.nodes:
-        if node.wall_offset_ms:
+        if node.wall_offset_ms or (node.process is not None and node.process.wall_offset_ms):
             _set_clock(world, node, 0)
 
 
