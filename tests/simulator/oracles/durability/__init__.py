@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from simulator.oracles import Oracles
 
 
-
 class DurabilityOracle:
     """Call `step` after each step of the other oracles, and `changed` before they see a partition change."""
 

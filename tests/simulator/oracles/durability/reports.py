@@ -37,6 +37,9 @@ class ReportOracle:
         world, damage = self._world, self._world.damage
         if kind in (ProblemKind.DAMAGED, ProblemKind.UNREPAIRABLE, ProblemKind.FILE_DAMAGED):
             return self._may_be_damaged(node, name)
+        metadata = self._oracles.metadata
+        if kind == ProblemKind.SET_ASIDE and (metadata.removed or metadata.unassigned):
+            return True  # a broker may have been down when its replica was removed (rule 24)
         if kind in (ProblemKind.CONFLICT, ProblemKind.SET_ASIDE):
             return bool(world.ledger.unclean) or any(self._may_be_damaged(each, name) for each in world.nodes)
         if kind == ProblemKind.CLOCK_OFF:

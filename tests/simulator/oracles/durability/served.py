@@ -1,4 +1,4 @@
-"""Rule 45: nothing wrong is served in the place of a committed record. It checks every fetch, and every lookup of a time.
+"""Rule 45: nothing wrong is served in the place of a committed record. It checks fetches and lookups by time.
 
 A response holds only records that a leader has appended there. It leaves out none that retention or compaction had no
 right to remove: so no deleted key comes back. Under read_committed it shows exactly the committed ones.
