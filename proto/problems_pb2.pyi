@@ -44,6 +44,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """the controllers know less than a broker does"""
     FILE_DAMAGED: _ProblemKind.ValueType  # 8
     """a file other than a segment is damaged, and is not mended yet"""
+    LOG_OUTDATED: _ProblemKind.ValueType  # 20
+    """a replica has missed tombstones or markers, and must copy its log anew"""
     SET_ASIDE: _ProblemKind.ValueType  # 32
     """Notices: they last, and they are no fault.
     records that a replica had to give up are kept in a folder of their own
@@ -52,6 +54,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a recovered topic deletes nothing until its settings are given again"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
+    COMPACTION_WAITS: _ProblemKind.ValueType  # 55
+    """tombstones and markers are kept past their time, for a replica that is behind"""
     REPAIRED: _ProblemKind.ValueType  # 64
     """Events: over when they are told.
     damaged offsets were fetched from another replica
@@ -89,6 +93,8 @@ CONTROLLERS_BEHIND: ProblemKind.ValueType  # 7
 """the controllers know less than a broker does"""
 FILE_DAMAGED: ProblemKind.ValueType  # 8
 """a file other than a segment is damaged, and is not mended yet"""
+LOG_OUTDATED: ProblemKind.ValueType  # 20
+"""a replica has missed tombstones or markers, and must copy its log anew"""
 SET_ASIDE: ProblemKind.ValueType  # 32
 """Notices: they last, and they are no fault.
 records that a replica had to give up are kept in a folder of their own
@@ -97,6 +103,8 @@ SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
+COMPACTION_WAITS: ProblemKind.ValueType  # 55
+"""tombstones and markers are kept past their time, for a replica that is behind"""
 REPAIRED: ProblemKind.ValueType  # 64
 """Events: over when they are told.
 damaged offsets were fetched from another replica

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dklamm/proto/replication.proto\x12\x08klamm.v1\"\xbb\x02\n\x0fReplicaPosition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1c\n\x14\x63urrent_leader_epoch\x18\x03 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x04 \x01(\x03\x12\x1a\n\x12last_fetched_epoch\x18\x05 \x01(\x05\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\x07 \x01(\x03\x12\x0e\n\x06remove\x18\x08 \x01(\x08\x12\x12\n\ncleaned_by\x18\t \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\n \x01(\x05\x12\x17\n\x0f\x63onfirmed_round\x18\x0b \x01(\x03\x12\x11\n\tthrottled\x18\x0c \x01(\x08\x12\x17\n\x0fwants_log_start\x18\x32 \x01(\x08\"\x82\x01\n\x13ReplicaFetchRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12,\n\tpositions\x18\x03 \x03(\x0b\x32\x19.klamm.v1.ReplicaPosition\x12\x14\n\x0c\x63redit_bytes\x18\x04 \x01(\x03\"3\n\x0e\x45pochEndOffset\x12\r\n\x05\x65poch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"\xba\x03\n\x14ReplicaPartitionData\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x16\n\x0ehigh_watermark\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\x12\x31\n\x0f\x64iverging_epoch\x18\x07 \x01(\x0b\x32\x18.klamm.v1.EpochEndOffset\x12\x0f\n\x07records\x18\x08 \x01(\x0c\x12\x14\n\x0c\x66\x65tch_offset\x18\t \x01(\x03\x12\x13\n\x0boffset_gaps\x18\n \x01(\x08\x12\x15\n\rconfirm_round\x18\x0b \x01(\x03\x12\x12\n\ncleaned_by\x18\x0c \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\r \x01(\x05\x12\x19\n\x0c\x65xplained_to\x18\x32 \x01(\x03H\x00\x88\x01\x01\x12\x0e\n\x06\x64ue_ms\x18\x33 \x01(\x03\x12\x16\n\x0egap_end_offset\x18\x34 \x01(\x03\x12\x19\n\x11is_log_start_only\x18\x35 \x01(\x08\x42\x0f\n\r_explained_to\"^\n\x14ReplicaFetchResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x32\n\npartitions\x18\x02 \x03(\x0b\x32\x1e.klamm.v1.ReplicaPartitionData\";\n\x15HighWatermarksRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x12\n\npartitions\x18\x02 \x03(\x05\"Q\n\x16HighWatermarksResponse\x12\x17\n\x0fhigh_watermarks\x18\x01 \x03(\x03\x12\x1e\n\x16has_controller_contact\x18\x02 \x01(\x08\"~\n\x11\x46\x65tchRangeRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\r\n\x05\x65poch\x18\x06 \x01(\x05\"\xd1\x01\n\x12\x46\x65tchRangeResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x13\n\x0bnext_offset\x18\x03 \x01(\x03\x12\x18\n\x10\x65poch_end_offset\x18\x04 \x01(\x03\x12\x10\n\x08is_whole\x18\x05 \x01(\x08\x12\x13\n\x0boffset_gaps\x18\x06 \x01(\x08\x12\x12\n\ncleaned_by\x18\x07 \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\x08 \x01(\x05\x12\x12\n\ncleaned_to\x18\t \x01(\x03\x32\xfb\x01\n\x0bReplication\x12N\n\tReplicate\x12\x1d.klamm.v1.ReplicaFetchRequest\x1a\x1e.klamm.v1.ReplicaFetchResponse(\x01\x30\x01\x12S\n\x0eHighWatermarks\x12\x1f.klamm.v1.HighWatermarksRequest\x1a .klamm.v1.HighWatermarksResponse\x12G\n\nFetchRange\x12\x1b.klamm.v1.FetchRangeRequest\x1a\x1c.klamm.v1.FetchRangeResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dklamm/proto/replication.proto\x12\x08klamm.v1\"\xe5\x02\n\x0fReplicaPosition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1c\n\x14\x63urrent_leader_epoch\x18\x03 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x04 \x01(\x03\x12\x1a\n\x12last_fetched_epoch\x18\x05 \x01(\x05\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\x07 \x01(\x03\x12\x0e\n\x06remove\x18\x08 \x01(\x08\x12\x12\n\ncleaned_by\x18\t \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\n \x01(\x05\x12\x17\n\x0f\x63onfirmed_round\x18\x0b \x01(\x03\x12\x11\n\tthrottled\x18\x0c \x01(\x08\x12\x17\n\x0fwants_log_start\x18\x32 \x01(\x08\x12\x13\n\x0b\x63lean_below\x18P \x01(\x03\x12\x13\n\x0b\x63opies_anew\x18Q \x01(\x08\"\x82\x01\n\x13ReplicaFetchRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12,\n\tpositions\x18\x03 \x03(\x0b\x32\x19.klamm.v1.ReplicaPosition\x12\x14\n\x0c\x63redit_bytes\x18\x04 \x01(\x03\"3\n\x0e\x45pochEndOffset\x12\r\n\x05\x65poch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"\xc9\x04\n\x14ReplicaPartitionData\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x16\n\x0ehigh_watermark\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\x12\x31\n\x0f\x64iverging_epoch\x18\x07 \x01(\x0b\x32\x18.klamm.v1.EpochEndOffset\x12\x0f\n\x07records\x18\x08 \x01(\x0c\x12\x14\n\x0c\x66\x65tch_offset\x18\t \x01(\x03\x12\x13\n\x0boffset_gaps\x18\n \x01(\x08\x12\x15\n\rconfirm_round\x18\x0b \x01(\x03\x12\x12\n\ncleaned_by\x18\x0c \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\r \x01(\x05\x12\x19\n\x0c\x65xplained_to\x18\x32 \x01(\x03H\x00\x88\x01\x01\x12\x0e\n\x06\x64ue_ms\x18\x33 \x01(\x03\x12\x16\n\x0egap_end_offset\x18\x34 \x01(\x03\x12\x19\n\x11is_log_start_only\x18\x35 \x01(\x08\x12\x13\n\x0b\x63lean_below\x18P \x01(\x03\x12\x17\n\x0fremovable_below\x18Q \x01(\x03\x12\x15\n\rremoved_below\x18R \x01(\x03\x12\x19\n\x11\x61nswers_copy_anew\x18S \x01(\x08\x12\x19\n\x11\x63ounts_as_in_sync\x18T \x01(\x08\x12\x12\n\nhas_damage\x18U \x01(\x08\x42\x0f\n\r_explained_to\"^\n\x14ReplicaFetchResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x32\n\npartitions\x18\x02 \x03(\x0b\x32\x1e.klamm.v1.ReplicaPartitionData\";\n\x15HighWatermarksRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x12\n\npartitions\x18\x02 \x03(\x05\"Q\n\x16HighWatermarksResponse\x12\x17\n\x0fhigh_watermarks\x18\x01 \x03(\x03\x12\x1e\n\x16has_controller_contact\x18\x02 \x01(\x08\"~\n\x11\x46\x65tchRangeRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\r\n\x05\x65poch\x18\x06 \x01(\x05\"\xd1\x01\n\x12\x46\x65tchRangeResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x13\n\x0bnext_offset\x18\x03 \x01(\x03\x12\x18\n\x10\x65poch_end_offset\x18\x04 \x01(\x03\x12\x10\n\x08is_whole\x18\x05 \x01(\x08\x12\x13\n\x0boffset_gaps\x18\x06 \x01(\x08\x12\x12\n\ncleaned_by\x18\x07 \x01(\x03\x12\x18\n\x10\x63leaned_by_epoch\x18\x08 \x01(\x05\x12\x12\n\ncleaned_to\x18\t \x01(\x03\x32\xfb\x01\n\x0bReplication\x12N\n\tReplicate\x12\x1d.klamm.v1.ReplicaFetchRequest\x1a\x1e.klamm.v1.ReplicaFetchResponse(\x01\x30\x01\x12S\n\x0eHighWatermarks\x12\x1f.klamm.v1.HighWatermarksRequest\x1a .klamm.v1.HighWatermarksResponse\x12G\n\nFetchRange\x12\x1b.klamm.v1.FetchRangeRequest\x1a\x1c.klamm.v1.FetchRangeResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,23 +22,23 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.replication_pb2
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
   _globals['_REPLICAPOSITION']._serialized_start=44
-  _globals['_REPLICAPOSITION']._serialized_end=359
-  _globals['_REPLICAFETCHREQUEST']._serialized_start=362
-  _globals['_REPLICAFETCHREQUEST']._serialized_end=492
-  _globals['_EPOCHENDOFFSET']._serialized_start=494
-  _globals['_EPOCHENDOFFSET']._serialized_end=545
-  _globals['_REPLICAPARTITIONDATA']._serialized_start=548
-  _globals['_REPLICAPARTITIONDATA']._serialized_end=990
-  _globals['_REPLICAFETCHRESPONSE']._serialized_start=992
-  _globals['_REPLICAFETCHRESPONSE']._serialized_end=1086
-  _globals['_HIGHWATERMARKSREQUEST']._serialized_start=1088
-  _globals['_HIGHWATERMARKSREQUEST']._serialized_end=1147
-  _globals['_HIGHWATERMARKSRESPONSE']._serialized_start=1149
-  _globals['_HIGHWATERMARKSRESPONSE']._serialized_end=1230
-  _globals['_FETCHRANGEREQUEST']._serialized_start=1232
-  _globals['_FETCHRANGEREQUEST']._serialized_end=1358
-  _globals['_FETCHRANGERESPONSE']._serialized_start=1361
-  _globals['_FETCHRANGERESPONSE']._serialized_end=1570
-  _globals['_REPLICATION']._serialized_start=1573
-  _globals['_REPLICATION']._serialized_end=1824
+  _globals['_REPLICAPOSITION']._serialized_end=401
+  _globals['_REPLICAFETCHREQUEST']._serialized_start=404
+  _globals['_REPLICAFETCHREQUEST']._serialized_end=534
+  _globals['_EPOCHENDOFFSET']._serialized_start=536
+  _globals['_EPOCHENDOFFSET']._serialized_end=587
+  _globals['_REPLICAPARTITIONDATA']._serialized_start=590
+  _globals['_REPLICAPARTITIONDATA']._serialized_end=1175
+  _globals['_REPLICAFETCHRESPONSE']._serialized_start=1177
+  _globals['_REPLICAFETCHRESPONSE']._serialized_end=1271
+  _globals['_HIGHWATERMARKSREQUEST']._serialized_start=1273
+  _globals['_HIGHWATERMARKSREQUEST']._serialized_end=1332
+  _globals['_HIGHWATERMARKSRESPONSE']._serialized_start=1334
+  _globals['_HIGHWATERMARKSRESPONSE']._serialized_end=1415
+  _globals['_FETCHRANGEREQUEST']._serialized_start=1417
+  _globals['_FETCHRANGEREQUEST']._serialized_end=1543
+  _globals['_FETCHRANGERESPONSE']._serialized_start=1546
+  _globals['_FETCHRANGERESPONSE']._serialized_end=1755
+  _globals['_REPLICATION']._serialized_start=1758
+  _globals['_REPLICATION']._serialized_end=2009
 # @@protoc_insertion_point(module_scope)

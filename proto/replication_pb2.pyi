@@ -42,6 +42,8 @@ class ReplicaPosition(_message.Message):
     CONFIRMED_ROUND_FIELD_NUMBER: _builtins.int
     THROTTLED_FIELD_NUMBER: _builtins.int
     WANTS_LOG_START_FIELD_NUMBER: _builtins.int
+    CLEAN_BELOW_FIELD_NUMBER: _builtins.int
+    COPIES_ANEW_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     current_leader_epoch: _builtins.int
@@ -65,6 +67,10 @@ class ReplicaPosition(_message.Message):
     """no records for now, unless this replica is in sync; another position will follow"""
     wants_log_start: _builtins.bool
     """with `remove`: its disk is full, and it is to be sent the log start alone, once"""
+    clean_below: _builtins.int
+    """its log has nothing that a tombstone or an abort marker below this removes (rule 41)"""
+    copies_anew: _builtins.bool
+    """it wants no records, and does not count as in sync: its log must be emptied first"""
     def __init__(
         self,
         *,
@@ -81,10 +87,12 @@ class ReplicaPosition(_message.Message):
         confirmed_round: _builtins.int = ...,
         throttled: _builtins.bool = ...,
         wants_log_start: _builtins.bool = ...,
+        clean_below: _builtins.int = ...,
+        copies_anew: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "copies_anew", b"copies_anew", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -163,6 +171,12 @@ class ReplicaPartitionData(_message.Message):
     DUE_MS_FIELD_NUMBER: _builtins.int
     GAP_END_OFFSET_FIELD_NUMBER: _builtins.int
     IS_LOG_START_ONLY_FIELD_NUMBER: _builtins.int
+    CLEAN_BELOW_FIELD_NUMBER: _builtins.int
+    REMOVABLE_BELOW_FIELD_NUMBER: _builtins.int
+    REMOVED_BELOW_FIELD_NUMBER: _builtins.int
+    ANSWERS_COPY_ANEW_FIELD_NUMBER: _builtins.int
+    COUNTS_AS_IN_SYNC_FIELD_NUMBER: _builtins.int
+    HAS_DAMAGE_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     error_code: _builtins.int
@@ -189,6 +203,20 @@ class ReplicaPartitionData(_message.Message):
     """with diverging_epoch: from its end up to here, compaction has left no record"""
     is_log_start_only: _builtins.bool
     """the answer to wants_log_start; the logs were not compared"""
+    clean_below: _builtins.int
+    """These three are set if the leader's log may have gaps (rule 41).
+    the leader's own; see ReplicaPosition
+    """
+    removable_below: _builtins.int
+    """the lowest clean_below of all replicas"""
+    removed_below: _builtins.int
+    """the leader may lack tombstones and markers below this"""
+    answers_copy_anew: _builtins.bool
+    """the position had copies_anew; only then the next two are set"""
+    counts_as_in_sync: _builtins.bool
+    """the follower is in the ISR, or is proposed for it"""
+    has_damage: _builtins.bool
+    """the leader's log has damaged ranges"""
     @_builtins.property
     def diverging_epoch(self) -> Global___EpochEndOffset:
         """set: truncate to the point this names and ask again (KIP-595 form of KIP-320)"""
@@ -213,10 +241,16 @@ class ReplicaPartitionData(_message.Message):
         due_ms: _builtins.int = ...,
         gap_end_offset: _builtins.int = ...,
         is_log_start_only: _builtins.bool = ...,
+        clean_below: _builtins.int = ...,
+        removable_below: _builtins.int = ...,
+        removed_below: _builtins.int = ...,
+        answers_copy_anew: _builtins.bool = ...,
+        counts_as_in_sync: _builtins.bool = ...,
+        has_damage: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "diverging_epoch", b"diverging_epoch", "explained_to", b"explained_to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "offset_gaps", b"offset_gaps", "partition", b"partition", "records", b"records", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "answers_copy_anew", b"answers_copy_anew", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "counts_as_in_sync", b"counts_as_in_sync", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "offset_gaps", b"offset_gaps", "partition", b"partition", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__explained_to: _TypeAlias = _typing.Literal["explained_to"]  # noqa: Y015
     _WhichOneofArgType__explained_to: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to"]  # noqa: Y015

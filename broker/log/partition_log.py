@@ -48,6 +48,7 @@ from .log_storage import LogStorage
 from .offset_gaps import OffsetGaps, lacks_records
 from .old_segments import OldSegments
 from .open_transactions import AbortedTransaction
+from .removal_marks import RemovalMarks
 from .segment_roller import SegmentRoller
 from .segments.batch_time import FindFirst, first_record_at
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
@@ -94,6 +95,9 @@ class PartitionLog:
         known = parts.gaps.cleaned_by_epoch is not None
         self.cleaned_by = Offset(parts.gaps.cleaned_by if known else min(parts.gaps.cleaned_by, parts.log_end_offset))
         self.cleaned_by_epoch = LeaderEpoch(parts.gaps.cleaned_by_epoch or 0)
+        self.removal_marks = RemovalMarks(storage.file_system, storage.directory)
+        if parts.gaps.allowed:
+            self.removal_marks.load(self.cleaned_by)
         self.uncleanable: str | None = None  # why compaction skips this log until the next start
         # Writes what a restart must know about this log. Blocks.
         self.checkpoint_now: Callable[[PartitionLog], None] | None = None
@@ -150,6 +154,12 @@ class PartitionLog:
     def offset_gaps(self) -> OffsetGaps:
         """Whether there may be gaps in the offsets."""
         return self._gaps
+
+    @property
+    def clean_below(self) -> int:
+        """The log has no record that a tombstone below this offset deletes, or a marker below it aborts (rule 41)."""
+        copied = min(self.removal_marks.copied_clean_below, self.cleaned_by)
+        return max(self.cleaned_to, copied, self.log_start_offset)
 
     @property
     def segments(self) -> SegmentList:
@@ -505,6 +515,7 @@ class PartitionLog:
         offset = max(self.cleaned_to, offset)
         epoch = epoch_of_last if epoch_of_last is not None else self.epoch_cache.epoch_for_offset(offset - 1)
         epoch = LeaderEpoch(0) if epoch is None else epoch
+        self.removal_marks.store()
         self._gaps.allow(offset, epoch)
         if offset > self.cleaned_by:
             self.cleaned_by = offset
@@ -568,6 +579,7 @@ class PartitionLog:
         self.producer_states = self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)
         self._flush_at = self._next_flush_offset()
         self.uncleaned_from(end_offset)
+        self.removal_marks.limit_to(end_offset)
         if segment.damage and segment.damage[-1].end_offset == end_offset:
             self._roll(end_offset, 0)  # the name of the next segment tells a restart where the range ends
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
@@ -630,6 +642,7 @@ class PartitionLog:
         self._epochs.clear()
         self.damage.state_is_whole()
         self._gaps.log_was_emptied()
+        self.removal_marks.limit_to(0)
         self.cleaned_by = Offset(0)
         self._flush_at = self._next_flush_offset()
         self.uncleaned_from(Offset(0))

@@ -168,9 +168,14 @@ class ReplicaGuard:
     # --- what the leader answers -----------------------------------------------------------------------------
 
     def check_cut(
-        self, action: TruncateTo | StartOverAt, response: LeaderResponse, data: ReplicaPartitionData
+        self,
+        action: TruncateTo | StartOverAt,
+        response: LeaderResponse,
+        data: ReplicaPartitionData,
+        *,
+        keeps_copy: bool = False,
     ) -> Action:
-        """Returns `action` if it may be carried out now, and else why not."""
+        """Returns `action` if it may be carried out now, and else why not. For `keeps_copy`, see `Standing`."""
         replica, log = self.replica, self.replica.log
         standing = Standing(
             high_watermark=replica.high_watermark,
@@ -182,6 +187,7 @@ class ReplicaGuard:
             must_keep=self._must_keep,
             was_disputed=self._is_disputed,
             controllers_decide=self.controllers_decide,
+            keeps_copy=data.answers_copy_anew and keeps_copy,
             set_aside=self._set_aside,
         )
         explanation = _explanation_of(data)

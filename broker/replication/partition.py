@@ -28,6 +28,7 @@ from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
 from ..log.partition_log import PartitionLog
+from .coordinated_compaction import CoordinatedCompaction
 from .guard import GuardWork, ReplicaGuard
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
 from .problems import ReplicaProblems
@@ -62,6 +63,9 @@ class PartitionHost(LeaderHost, Protocol):
 
     def replica_failed(self, partition: Partition, error: KafkaStorageError) -> None:
         """Asks the controllers to remove this replica from the ISR, and to end its leadership."""
+
+    def fetch_again(self, partition: Partition) -> None:
+        """Has this follower send its position again, if it is fetching."""
 
     def flush_first(self, partition: Partition) -> None:
         """Has this follower's log flushed before its leader learns the log end offset."""
@@ -110,6 +114,7 @@ class Partition:
         self._alone_until_ms = 0  # until then, failures of the log are not reported to the controllers again
         self.guard: Final = ReplicaGuard(self)
         log.applies_retention = False
+        self.compaction: Final = CoordinatedCompaction(self)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
@@ -127,7 +132,8 @@ class Partition:
     @property
     def failing(self) -> bool:
         """True if the log failed and the controllers may not know that yet."""
-        is_failing = self.failure is not None or (self.is_half_emptied and self.electable)
+        must_leave = self.is_half_emptied or self.compaction.copies_anew is not None
+        is_failing = self.failure is not None or (must_leave and self.electable)
         return is_failing and self.leader_epoch is not None and self.closed is None
 
     @property
@@ -190,6 +196,7 @@ class Partition:
                 )
             )
             self.host.unsettled(self.leader)
+            self.compaction.look_again()
             return
         self._begin_leadership(image, now_ms)
 
@@ -205,6 +212,7 @@ class Partition:
         self.retry_ms = 0
         self._alone_until_ms = self._offer_again_ms = 0
         self.lacks_space = self.waits_for_space = False
+        self.compaction.begin_epoch(leads=True)
         state = LeaderState(
             broker_id=self.host.broker_id,
             leader_epoch=image.leader_epoch,
@@ -231,6 +239,7 @@ class Partition:
         self.log.applies_retention = True
         self.log.on_retention = self.leader.log_start_advanced
         try:
+            self.compaction.began_to_lead()
             self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)
         except KafkaStorageError as error:
             self._suspend(error)
@@ -266,6 +275,7 @@ class Partition:
             self.leader_id = image.leader
             self.leader_epoch = image.leader_epoch
             self.confirmed_round = 0
+            self.compaction.begin_epoch(leads=False)
             self.may_fetch = False
             self.failure = None
             self.retry_ms = 0
@@ -431,8 +441,10 @@ class Partition:
         if data.is_log_start_only or self.guard.waits_for is not None:
             return self._take_log_start_only(data, response)
         action = decide(LeaderEpoch(-1) if self.leader_epoch is None else self.leader_epoch, self.log, response)
+        if isinstance(action, AppendRecords) and (self.config.compacted or self.compaction.is_concerned(data)):
+            action = self.compaction.check(action, data)
         if isinstance(action, (TruncateTo, StartOverAt)):
-            action = self.guard.check_cut(action, response, data)
+            action = self.guard.check_cut(action, response, data, keeps_copy=self.compaction.keeps_copy)
         high_watermark = self._high_watermark
         if isinstance(action, AppendRecords):
             self._append(data, records, response)
@@ -457,6 +469,14 @@ class Partition:
             self.guard.high_watermark_fell()
         check_order(self.log.log_start_offset, self._high_watermark, self.log.log_end_offset)
         return action
+
+    def fetch_again(self) -> None:
+        """Sends this follower's position again, because something in it has changed."""
+        self.host.fetch_again(self)
+
+    def leave_isr(self) -> None:
+        """Asks the controllers to make a follower that must copy its log anew neither in sync nor eligible."""
+        self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied anew"))
 
     def _take_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
         """A follower that has withdrawn its position takes nothing else from its leader."""
@@ -560,6 +580,7 @@ class Partition:
         finally:
             self._keep_high_watermark_within()
         self.failure = None
+        self.compaction.stop_copying_anew()
 
     def _start_over_later(self) -> None:
         """Has `follow` repeated if the log failed while it was being emptied: until then it accepts no records.

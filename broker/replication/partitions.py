@@ -216,6 +216,15 @@ class Partitions:
         others = leader.state.isr.committed - {self.broker_id}
         return not others <= self._full_brokers()
 
+    def fetch_again(self, partition: Partition) -> None:
+        if (
+            partition.closed is None
+            and partition.leader is None
+            and partition.may_fetch
+            and partition not in self._flushes
+        ):
+            self._fetch(partition)
+
     def flush_first(self, partition: Partition) -> None:
         """Stops fetching until the log is flushed.
 

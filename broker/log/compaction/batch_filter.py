@@ -7,8 +7,9 @@ producer instead of one, because that many are needed to detect duplicates (rule
 
 A record stays while there is no later one with its key. A tombstone (a record without a value) also stays until
 delete.retention.ms after the batch was first cleaned. This delete horizon is written into the batch in place of the
-base timestamp, with a flag that says so. A batch without records stays, empty, if the state of a producer depends on
-it. `transaction_filter.py` says what happens to transactions.
+base timestamp, with a flag that says so. It stays longer if some replica is not compacted past it (rule 41). A batch
+without records stays, empty, if the state of a producer depends on it. `transaction_filter.py` says what happens to
+transactions.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class CleaningRules(NamedTuple):
     producer_batches: frozenset[int]  # last offsets of batches that the producer state needs
     marker_epochs: Mapping[int, int]  # the epochs of producers of which it only needs the last marker
     is_time_confirmed: bool = True  # False: `now_ms` is in doubt, so no delete horizon is set, and none has passed
+    removable_below: int = _INT64_MAX  # all replicas are compacted up to here
 
 
 class Cleaned(NamedTuple):
@@ -57,6 +59,8 @@ class Cleaned(NamedTuple):
     records_read: int
     records_kept: int
     records_invalid: int  # dropped because they had no key
+    is_expired: bool = False  # a tombstone or a marker has gone because its time was over
+    is_withheld: bool = False  # one whose time is over stays for other replicas
 
 
 def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
@@ -68,7 +72,8 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     if header.is_control or header.base_offset >= rules.offsets.end_offset:
         return Cleaned(batch, count, count, 0)
     records = records_of(batch, header)
-    kept, invalid, has_tombstones = _choose(batch, records, header, rules)
+    kept, invalid, has_tombstones, is_expired = _choose(batch, records, header, rules)
+    is_withheld = has_tombstones and _is_due(header, rules)
     kept_count = kept.count(1)
     # A batch has only one horizon. If it holds a tombstone past the end of this compaction, the batch gets its horizon
     # from a later one: the time of a tombstone must not begin while the records that it deletes are still there.
@@ -78,11 +83,11 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
         new_horizon = rules.now_ms + rules.delete_retention_ms
     if kept_count:
         if kept_count == count and new_horizon is None:
-            return Cleaned(batch, count, count, 0)
+            return Cleaned(batch, count, count, 0, is_withheld=is_withheld)
         data = _rewritten(header, records, kept, new_horizon) or _rewritten(header, records, kept, None)
     else:
         data = without_records(header, rules).data
-    return Cleaned(data, count, kept_count, invalid)
+    return Cleaned(data, count, kept_count, invalid, is_expired, is_withheld)
 
 
 def without_records(header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
@@ -102,7 +107,11 @@ def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules)
     if not rules.is_time_confirmed:
         return kept
     if header.attributes & DELETE_HORIZON_FLAG:
-        return Cleaned(b"", count, 0, 0) if rules.now_ms >= header.base_timestamp else kept
+        if not _is_due(header, rules):
+            return kept
+        if header.next_offset > rules.removable_below:
+            return kept._replace(is_withheld=True)
+        return Cleaned(b"", count, 0, 0, is_expired=True)
     horizon = rules.now_ms + rules.delete_retention_ms
     rewritten = _rewritten(header, batch[HEADER_SIZE:], bytearray(b"\x01" * count), horizon)
     return kept._replace(data=rewritten or batch)
@@ -114,16 +123,23 @@ def record_keys(batch: bytes, header: RecordBatchHeader) -> Iterator[tuple[int, 
         yield delta, key
 
 
+def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
+    """True if the batch has a delete horizon, and that has passed."""
+    has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
+    return rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
+
+
 def _choose(
     batch: bytes, records: bytes, header: RecordBatchHeader, rules: CleaningRules
-) -> tuple[bytearray, int, bool]:
-    """Returns 1 for each record that stays, the number of records without a key, and whether a tombstone stays."""
-    has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
-    tombstones_go = rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
+) -> tuple[bytearray, int, bool, bool]:
+    """Returns 1 for each record that stays, the number of records without a key, whether a tombstone stays, and whether
+    one goes because its time is over.
+    """
+    tombstones_go = _is_due(header, rules) and header.next_offset <= rules.removable_below
     latest, end_offset = rules.offsets.latest, rules.offsets.end_offset
     base_offset = header.base_offset
     kept = bytearray()
-    invalid, has_tombstones = 0, False
+    invalid, has_tombstones, is_expired = 0, False, False
     for delta, key, is_tombstone in keys_of(batch, header, records):
         offset = base_offset + delta
         if offset >= end_offset:
@@ -131,12 +147,15 @@ def _choose(
         elif key is None:
             invalid += 1
             kept.append(0)
-        elif latest(key) > offset or (is_tombstone and tombstones_go):
+        elif latest(key) > offset:
+            kept.append(0)
+        elif is_tombstone and tombstones_go:
+            is_expired = True
             kept.append(0)
         else:
             has_tombstones = has_tombstones or is_tombstone
             kept.append(1)
-    return kept, invalid, has_tombstones
+    return kept, invalid, has_tombstones, is_expired
 
 
 def _rewritten(header: RecordBatchHeader, records: bytes, kept: bytearray, new_horizon: int | None) -> bytes:

@@ -25,6 +25,7 @@ from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_config import LogConfig
 from ..open_transactions import AbortMarker
+from ..removal_marks import NO_LIMIT
 from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import CLEANED_SUFFIX, Segment
 from ..segments.segment_scan import DamagedRange, SegmentScan
@@ -78,6 +79,8 @@ class CleanedBytes(NamedTuple):
     records_read: int
     records_kept: int
     records_invalid: int
+    removed_below: int = 0  # the end of the last tombstone or marker that has gone because its time was over
+    withheld_below: int = 0  # that of the last one whose time is over, and that stays for other replicas
 
 
 @dataclass
@@ -118,9 +121,11 @@ class Cleaning:
         aborted: Sequence[IndexSource] = (),
         *,
         is_time_confirmed: bool = True,
+        removable_below: int = NO_LIMIT,
     ) -> None:
         """`aborted` are the aborted transactions of the whole log. For the rest, see `CleaningRules`."""
         self._is_time_confirmed = is_time_confirmed
+        self._removable_below = removable_below
         self._file_system = file_system
         self._directory = directory
         self._config = config
@@ -214,7 +219,14 @@ class Cleaning:
 
         :raises OSError: the disk failed. :raises KafkaError: records cannot be read.
         """
-        rules = CleaningRules(offsets, self._now_ms, self._config.delete_retention_ms, *needs, self._is_time_confirmed)
+        rules = CleaningRules(
+            offsets,
+            self._now_ms,
+            self._config.delete_retention_ms,
+            *needs,
+            self._is_time_confirmed,
+            self._removable_below,
+        )
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         base_offset = sources[0].base_offset
         segment = Segment(
@@ -248,7 +260,7 @@ class Cleaning:
     ) -> CleanedBytes:
         writer = _Writer(segment)
         aborted = self._aborted_from(sources[0])
-        bytes_read = records_read = records_kept = records_invalid = 0
+        bytes_read = records_read = records_kept = records_invalid = removed_below = withheld_below = 0
         self._changed = False
         last: RecordBatchHeader | None = None
         for source in sources:
@@ -264,12 +276,25 @@ class Cleaning:
                 records_read += cleaned.records_read
                 records_kept += cleaned.records_kept
                 records_invalid += cleaned.records_invalid
+                if cleaned.is_expired:
+                    removed_below = header.next_offset
+                elif cleaned.is_withheld:
+                    withheld_below = header.next_offset
                 last = header
         if last is not None and writer.next_offset != last.next_offset:
             # The new segment must end where the old ones ended: see `segment_swap.py`.
             writer.write(empty_batch(last))
         writer.flush()
-        return CleanedBytes(segment, bytes_read, segment.size, records_read, records_kept, records_invalid)
+        return CleanedBytes(
+            segment,
+            bytes_read,
+            segment.size,
+            records_read,
+            records_kept,
+            records_invalid,
+            removed_below,
+            withheld_below,
+        )
 
     _changed = False
 

@@ -231,6 +231,7 @@ class LogCleaner:
             lambda: log.config.compacted,
             aborted,
             is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
+            removable_below=log.removal_marks.removable_below(),
         )
         self._running = (log, cleaning)
         needed = [segment for _, segment in parts]
@@ -277,6 +278,8 @@ class LogCleaner:
             return False
         log.cleaned_to = Offset(offsets.end_offset)
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
+        if log.removal_marks.on_cleaned is not None and not log.closed:
+            log.removal_marks.on_cleaned(max((each.withheld_below for each in totals), default=0))
         return offsets.end_offset > cleanable.first_dirty_offset
 
     async def _replace(
@@ -285,12 +288,29 @@ class LogCleaner:
         """Returns None if the log has changed meanwhile."""
         new = cleaned.segment
         if new is not None:
+            if cleaned.removed_below and not await _note_removal(log, new, cleaned.removed_below, truncations):
+                return None
             if not await to_the_end(log.replace_segments(group, new, truncations)):
                 await asyncio.to_thread(_remove_unwanted, new)
                 return None
             for path in log.take_deleted_files():
                 self._remove_later(path, log.config.file_delete_delay_ms)
         return cleaned
+
+
+async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, truncations: int) -> bool:
+    """Stores that tombstones or markers are about to go. Returns False, and removes `new`, if they may not any more:
+    a replica was added or has lost its log since the compaction began. :raises OSError: the disk failed.
+    """
+    is_noted = False
+    try:
+        if not log.closed and log.truncations == truncations and removed_below <= log.removal_marks.removable_below():
+            log.removal_marks.note_removed(removed_below)
+            is_noted = True
+    finally:
+        if not is_noted:
+            await asyncio.to_thread(_remove_unwanted, new)
+    return is_noted
 
 
 def _remove_unwanted(segment: Segment) -> None:

@@ -189,6 +189,7 @@ class Standing:
     must_keep: bool = False  # the controllers have not compared its log, so its high watermark may say too little
     was_disputed: bool = False  # it has refused to delete these records before
     controllers_decide: bool = True  # False: with this metadata.version, no unclean election is marked as such
+    keeps_copy: bool = False  # it copies anew for its own reasons (rule 41), and its log was once complete
     set_aside: range = range(0)  # offsets of which a copy is on disk
 
 
@@ -220,7 +221,7 @@ def guard_cut(
     start, end = log.log_start_offset, log.log_end_offset
     starts_over = standing.starts_over or isinstance(action, StartOverAt)
     is_overruled = standing.is_overruled
-    copy_from = end
+    copy_from = start if standing.keeps_copy else end
     if response.diverging_epoch is not None:
         cut = start if isinstance(action, StartOverAt) else action.offset
         lacked = standing.first_batch_offset(cut)

@@ -72,6 +72,8 @@ class Position(NamedTuple):
     cleaned_by_epoch: LeaderEpoch = LeaderEpoch(0)
     confirmed_round: int = 0
     throttled: bool = False
+    clean_below: int = 0
+    copies_anew: bool = False
     log_start_only: bool = False
 
 
@@ -165,6 +167,8 @@ class LeaderSession:
             LeaderEpoch(asked.cleaned_by_epoch),
             asked.confirmed_round,
             asked.throttled,
+            asked.clean_below,
+            asked.copies_anew,
         )
         self._positions[key] = position
         self._look_at(key, position, now_ms)
@@ -182,9 +186,13 @@ class LeaderSession:
         if self.broker_id not in leader.state.followers:
             self._ahead[key] = None
             return
-        if _error_or_divergence(partition, position, self.broker_id) is not None:
+        if position.copies_anew or _error_or_divergence(partition, position, self.broker_id) is not None:
+            partition.compaction.follower_reported(self.broker_id, 0)
             self._ready[key] = None
+            if position.copies_anew:  # as if it had lost its log, so that its last position does not count
+                leader.follower_fetched(self.broker_id, self.broker_epoch, Offset(0), now_ms)
             return
+        partition.compaction.follower_reported(self.broker_id, min(position.clean_below, position.fetch_offset))
         leader.follower_log_start(self.broker_id, Offset(position.log_start_offset))
         leader.confirmed(self.broker_id, position.confirmed_round)
         leader.follower_fetched(self.broker_id, self.broker_epoch, position.fetch_offset, now_ms)
@@ -358,6 +366,7 @@ class LeaderSession:
         key, leader = partition.key, self._leader_for(partition, position)
         if (
             leader is None
+            or position.copies_anew
             or self._owes_a_response(key, leader)
             or partition.log.log_start_offset > position.log_start_offset
             or _error_or_divergence(partition, position, self.broker_id) is not None
@@ -419,11 +428,16 @@ class LeaderSession:
             data.diverging_epoch.CopyFrom(found)
             data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
             return 0
+        if position.copies_anew:
+            partition.compaction.answer_copy_anew(data, self.broker_id)
+            return 0
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)
             if data.confirm_round:
                 self._offered[partition.key] = (position.leader_epoch, data.confirm_round)
         log = partition.log
+        if log.offset_gaps.allowed:
+            partition.compaction.fill(data)
         if position.fetch_offset >= log.log_end_offset or not max_bytes:
             return 0
         data.offset_gaps = log.offset_gaps.allowed

@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
-from simulator.mutants import access, clients, controller, groups, lifecycle, log, quorum, replication, transactions
+from simulator.mutants import (
+    access,
+    clients,
+    clocks,
+    controller,
+    groups,
+    lifecycle,
+    log,
+    quorum,
+    replication,
+    transactions,
+)
 from simulator.mutants.mutant import Mutant
 
 MUTANTS: Final[tuple[Mutant, ...]] = (
@@ -17,6 +28,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *clients.MUTANTS,
     *transactions.MUTANTS,
     *access.MUTANTS,
+    *clocks.MUTANTS,
 )
 """All mutants, in the order of the table."""
 

@@ -220,7 +220,7 @@ MUTANTS: Final = (
         "Compaction also removes the newest record of a key.",
         "The last value of a key must be kept.",
         (3,),
-        (rewrite(batch_filter, "_choose", ("latest(key) > offset or", "latest(key) >= offset or")),),
+        (rewrite(batch_filter, "_choose", ("latest(key) > offset:", "latest(key) >= offset:")),),
         prefer=("topics",),
     ),
     Mutant(
@@ -242,7 +242,7 @@ MUTANTS: Final = (
         "Compaction removes a tombstone the first time that it sees it.",
         "delete.retention.ms (KIP-534): replicas and consumers that are behind would keep the deleted record.",
         (3,),
-        (rewrite(batch_filter, "_choose", ("has_horizon and rules.now_ms >= header.base_timestamp", "True")),),
+        (rewrite(batch_filter, "_choose", ("_is_due(header, rules)", "True")),),
         prefer=("topics",),
     ),
     Mutant(

@@ -508,7 +508,11 @@ class Oracles:
             if record.fate is Fate.COMMITTED:
                 later.setdefault(record.key, []).append(record.offset)
         undone = frozenset(fates[Fate.ABORTED]), frozenset(fates[Fate.OPEN])
-        return Context(node.broker_id, key, later, committed.end_offset if known else None, *undone)
+        # A replica that is being added may be unknown here. If it misses something, it must copy anew.
+        state = self.metadata.image.partition(*key)
+        others = () if state is None or not known else sorted({*state.replicas} - {*state.adding_replicas})
+        reached = tuple((each, self.logs.highest_end(each, key)) for each in others if each != node.broker_id)
+        return Context(node.broker_id, key, later, committed.end_offset if known else None, *undone, reached)
 
     def log_missing(self, node: BrokerNode, partition: TopicIdPartition, known: ReplicaLog) -> None:
         """A broker started without a log that it had before."""

@@ -5,6 +5,7 @@
     horizon has passed, which is delete.retention.ms after its first cleaning (KIP-534). If a truncation removes the
     later record, the log must hold the earlier one again, or another record of the key that came after it
 T19 a marker of a transaction goes only once its own delete horizon has passed
+41  neither a tombstone nor a marker goes for its age before every replica has had it
 
 Records of aborted transactions may always go, and replace nothing. Those that are undecided stay, and replace nothing
 yet.
@@ -54,6 +55,7 @@ class Context(NamedTuple):
     committed_end: int | None  # None: not known
     aborted: frozenset[int] = frozenset()
     undecided: frozenset[int] = frozenset()
+    reached: tuple[tuple[int, int], ...] = ()  # the other replicas, each with the highest log end that it has had
 
 
 def batches_of(data: bytes) -> tuple[CleanBatch, ...]:
@@ -112,10 +114,10 @@ class CompactionOracle:
         self, context: Context, old: Sequence[CleanBatch], new: Sequence[CleanBatch], *, now_ms: int, retention_ms: int
     ) -> None:
         """A cleaning replaced the batches `old` with `new`."""
-        broker_id, partition, later, committed_end, aborted, undecided = context
+        broker_id, partition, later, committed_end, aborted, undecided, _ = context
         where = f"broker {broker_id} cleaned {partition}"
         self._check_bounds(where, old, new)
-        self._check_markers(where, old, new, now_ms)
+        self._check_markers(context, where, old, new, now_ms)
         left = {record.offset: record for batch in new for record in batch.records}
         places: dict[bytes | None, list[int]] = {key: list(offsets) for key, offsets in later.items()}
         for batch in old:
@@ -157,17 +159,25 @@ class CompactionOracle:
                     f"{where}: there was no batch from {batch.base_offset} to {batch.last_offset} before",
                 )
 
-    def _check_markers(self, where: str, old: Sequence[CleanBatch], new: Sequence[CleanBatch], now_ms: int) -> None:
+    def _check_markers(
+        self, context: Context, where: str, old: Sequence[CleanBatch], new: Sequence[CleanBatch], now_ms: int
+    ) -> None:
         left = {batch.base_offset for batch in new if batch.has_marker}
         for batch in old:
             if not batch.has_marker or batch.base_offset in left:
                 continue
+            self._check_all_had(context, batch.base_offset, f"{where} and dropped the marker at {batch.base_offset}")
             if batch.horizon_ms is None or batch.horizon_ms > now_ms:
                 self._report(
                     "T19",
                     f"{where} and dropped the marker at offset {batch.base_offset}, whose time is not over: "
                     f"{batch.horizon_ms}, and it is {now_ms}",
                 )
+
+    def _check_all_had(self, context: Context, offset: int, what: str) -> None:
+        for broker_id, end_offset in context.reached:
+            if end_offset <= offset:
+                self._report(41, f"{what}, but the replica on broker {broker_id} has only come to {end_offset}")
 
     def _check_dropped(
         self,
@@ -186,6 +196,8 @@ class CompactionOracle:
         if record.value is None and batch.horizon_ms is not None and batch.horizon_ms <= now_ms:
             expired = self._expired.setdefault((broker_id, partition), {})  # it may be removed, whatever follows it
             expired[record.key] = max(record.offset, expired.get(record.key, -1))
+            if not successors:
+                self._check_all_had(context, record.offset, where)
             return
         if not successors:
             if record.value is not None:

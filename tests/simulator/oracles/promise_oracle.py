@@ -62,6 +62,27 @@ class PromiseOracle:
                     f"{log.broker_id}",
                 )
                 return
+            if compacted:
+                self._compare_tables(name, first, log, begin)
+
+    def _compare_tables(self, name: str, one: WholeLog, other: WholeLog, begin: int) -> None:
+        """However far each is compacted, both must give a reader the same latest value of each key."""
+        tables = [
+            {
+                record.key: record.value
+                for at, record in sorted(log.records.items())
+                if at >= begin and at not in log.aborted
+            }
+            for log in (one, other)
+        ]
+        for key in {**tables[0], **tables[1]}:
+            if key is not None and tables[0].get(key) != tables[1].get(key):
+                self._report(
+                    41,
+                    f"in {name}, {key!r} is {tables[0].get(key)!r} on broker {one.broker_id} and "
+                    f"{tables[1].get(key)!r} on broker {other.broker_id}",
+                )
+                return
 
     def partition(
         self,

@@ -53,7 +53,7 @@ class ReplicaLog:
 
     def __init__(self, start_offset: int = 0) -> None:
         self.begins_at = start_offset  # nothing before it is known
-        self.end_offset = start_offset
+        self.end_offset = self.highest_end = start_offset
         self.deleted_below = 0  # the highest log start that it ever had, which a crash may make the broker forget
         self.intact = True  # False: the disk may have lost some of it, and nobody has checked yet
         self.cut_off: dict[int, Batch] = {}  # truncated by this process: a power cut may bring these back
@@ -70,6 +70,7 @@ class ReplicaLog:
         self.batches.append(batch)
         self._bases.append(batch.base_offset)
         self.end_offset = batch.next_offset
+        self.highest_end = max(self.highest_end, batch.next_offset)
         if batch.producer_id >= 0 and batch.base_sequence >= 0:
             self._sequences[batch.producer_id, batch.producer_epoch, batch.base_sequence] = batch.base_offset
             self._last[batch.producer_id] = (batch.producer_epoch, batch.last_sequence)
@@ -139,6 +140,7 @@ class ReplicaLogs:
 
     def __init__(self) -> None:
         self._logs: dict[tuple[int, TopicIdPartition], ReplicaLog] = {}
+        self._dropped_ends: dict[tuple[int, TopicIdPartition], int] = {}
         self.names: dict[TopicIdPartition, str] = {}
         self.compacted: set[TopicIdPartition] = set()  # their batches may be rewritten, and offsets may be missing
 
@@ -155,7 +157,14 @@ class ReplicaLogs:
 
     def drop(self, broker_id: int, partition: TopicIdPartition) -> None:
         """The log's folder was deleted."""
+        self._dropped_ends[broker_id, partition] = self.highest_end(broker_id, partition)
         self._logs.pop((broker_id, partition), None)
+
+    def highest_end(self, broker_id: int, partition: TopicIdPartition) -> int:
+        """The highest end offset that any log of this broker has had for the partition."""
+        log = self._logs.get((broker_id, partition))
+        ends = () if log is None else (log.highest_end, log.end_offset)
+        return max((self._dropped_ends.get((broker_id, partition), 0), *ends))
 
     def on(self, broker_id: int) -> list[tuple[TopicIdPartition, ReplicaLog]]:
         """All logs on one broker's disk."""

@@ -37,6 +37,15 @@ class Broker:
         return [breach.rule for breach in self.findings.breaches]
 
 
+@pytest.mark.parametrize(("reached", "rules"), [(3, [41, 41]), (4, [41]), (5, [])])
+def test_rule_41_a_tombstone_or_a_marker_goes_before_a_replica_has_had_it(reached: int, rules: list[int]) -> None:
+    broker = Broker()
+    old = (batch(Kept(3, GONE, None), horizon_ms=0), CleanBatch(4, 4, 0, (), has_marker=True))
+    context = Context(1, PARTITION, {}, 9, reached=((2, 9), (3, reached)))
+    broker.oracle.cleaned(context, old, (), now_ms=NOW_MS, retention_ms=RETENTION_MS)
+    assert [breach.rule for breach in broker.findings.breaches] == rules
+
+
 FIRST = CleanBatch(0, 1, None, (Kept(1, B, b"2"),))
 SECOND = CleanBatch(2, 3, HORIZON, (Kept(2, A, b"3"), Kept(3, GONE, None)))
 

@@ -1,0 +1,252 @@
+"""Keeps tombstones and markers until every replica is compacted past them, and notices logs that missed some (rule 41).
+
+Followers tell their leader how far they are compacted. The leader tells them the minimum of all assigned replicas, in
+which one that it has not heard from in its epoch counts as 0. Nobody removes a tombstone or a marker above that. The
+idea is that of Redpanda's coordinated compaction.
+
+That cannot protect a replica that loses what it has reported, as an old copy of a folder does, or one that was assigned
+a moment ago. So a follower also checks its log against what its leader has removed (`rules/removals.py`). Once in a
+leader epoch is enough: from then on the leader knows how far it is. If the check fails, the follower copies anew:
+
+    it copies nothing more, says so in its positions, and leaves the ISR
+    the leader allows it once it has no damage of its own, for which this log might be the cure
+    its guard sets the log aside (rule 36), and only then it is emptied
+"""
+
+from __future__ import annotations
+
+import logging
+from enum import Enum, auto
+from typing import Final, Protocol
+
+from ...proto.errors import ErrorCode
+from ...proto.identifiers import BrokerId, Offset
+from ...proto.replication_pb2 import ReplicaPartitionData
+from ..log.partition_log import PartitionLog
+from .leader_replica import LeaderReplica
+from .problems import ProblemKind, ReplicaProblems
+from .rules.follower import Action, AppendRecords, AskAgain, BackOff, StartOverAt
+from .rules.removals import Front, may_join
+
+logger = logging.getLogger(__name__)
+
+_COMPACTIONS_MAX: Final = 3
+"""A replica in sync is reported if it has not moved while the leader has compacted this often."""
+
+
+class CopyAnew(Enum):
+    """Why a follower must copy the whole log again."""
+
+    MISSED_REMOVALS = auto()  # its leader cannot continue its log
+    UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
+
+
+class CompactionHost(Protocol):
+    """The part of the broker that this needs."""
+
+    @property
+    def problems(self) -> ReplicaProblems: ...
+
+
+class CompactedReplica(Protocol):
+    """The part of a `Partition` that this needs."""
+
+    leader: LeaderReplica | None
+    electable: bool
+
+    @property
+    def host(self) -> CompactionHost: ...
+
+    @property
+    def log(self) -> PartitionLog: ...
+
+    @property
+    def high_watermark(self) -> Offset: ...
+
+    def fetch_again(self) -> None: ...
+
+    def leave_isr(self) -> None: ...
+
+
+class CoordinatedCompaction:
+    """One per replica."""
+
+    __slots__ = (
+        "_checked_below",
+        "_clean_below",
+        "_held_at",
+        "_held_count",
+        "_partition",
+        "_removable_below",
+        "_withheld_below",
+        "copies_anew",
+    )
+
+    def __init__(self, partition: CompactedReplica) -> None:
+        self._partition = partition
+        self.copies_anew: CopyAnew | None = None
+        self._removable_below = 0  # as a follower: by the leader's last word
+        self._checked_below = 0  # as a follower: the leader's `removed_below` that this log has been checked against
+        self._clean_below: dict[BrokerId, int] = {}  # as the leader: by the followers' last words
+        self._withheld_below = 0  # as the leader: by its last compaction
+        self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
+        marks = partition.log.removal_marks
+        marks.removable_below, marks.on_cleaned = self.removable_below, self._cleaned
+        if marks.is_guessed and partition.high_watermark > partition.log.log_start_offset:
+            marks.removed_below = min(marks.removed_below, partition.high_watermark)
+
+    def begin_epoch(self, *, leads: bool) -> None:
+        """Forgets all that was said under the last leader."""
+        self._removable_below = self._checked_below = 0
+        self._clean_below.clear()
+        if self._withheld_below:
+            self._end_waiting()
+        if self.copies_anew is CopyAnew.MISSED_REMOVALS or (leads and self.copies_anew is not None):
+            self.stop_copying_anew()
+
+    def removable_below(self) -> int:
+        """The offset up to which all replicas are known to be compacted."""
+        leader = self._partition.leader
+        if leader is None:
+            return self._removable_below
+        followers = [self._clean_below.get(broker_id, 0) for broker_id in leader.state.followers]
+        return min([self._partition.log.clean_below, *followers])
+
+    # --- the leader ------------------------------------------------------------------------------------------
+
+    def began_to_lead(self) -> None:
+        """An unclean election may have chosen a log that was still being copied. :raises KafkaStorageError"""
+        log = self._partition.log
+        try:
+            log.removal_marks.limit_to(log.log_end_offset)
+        except OSError as error:
+            raise log.storage.error("cannot write the removal marks", error) from error
+
+    def follower_reported(self, broker_id: BrokerId, clean_below: int) -> None:
+        """The latest word counts, even if it is lower: the follower may have lost its log."""
+        if self._clean_below.get(broker_id, 0) != clean_below:
+            self._clean_below[broker_id] = clean_below
+            self.look_again()
+
+    def look_again(self) -> None:
+        """Ends the report of replicas that compaction waits for, if there are none any more."""
+        if self._withheld_below and not self._laggards():
+            self._end_waiting()
+
+    def fill(self, data: ReplicaPartitionData) -> None:
+        """Adds what a follower must know of this log's compaction."""
+        log = self._partition.log
+        data.removable_below = self.removable_below()
+        data.removed_below = log.removal_marks.removed_below
+        data.clean_below = log.clean_below
+
+    def answer_copy_anew(self, data: ReplicaPartitionData, broker_id: BrokerId) -> None:
+        """Tells a follower whether it may give up its log."""
+        leader = self._partition.leader
+        data.answers_copy_anew = True
+        data.counts_as_in_sync = leader is None or broker_id in leader.state.isr.maximal
+        data.has_damage = bool(self._partition.log.damage)
+
+    def _laggards(self) -> list[BrokerId]:
+        leader = self._partition.leader
+        followers = [] if leader is None else sorted(leader.state.followers)
+        return [each for each in followers if self._clean_below.get(each, 0) < self._withheld_below]
+
+    def _cleaned(self, withheld_below: int) -> None:
+        partition, leader = self._partition, self._partition.leader
+        if leader is None:
+            if partition.high_watermark == partition.log.log_end_offset:  # otherwise a position follows anyway
+                partition.fetch_again()
+            return
+        self._withheld_below = withheld_below
+        laggards, held_at = self._laggards(), self.removable_below()
+        if not laggards:
+            self._end_waiting()
+            return
+        self._held_at, self._held_count = held_at, self._held_count + 1 if held_at == self._held_at else 1
+        if self._held_count >= _COMPACTIONS_MAX or not leader.state.isr.committed.issuperset(laggards):
+            logger.warning("compaction_waits partition=%s for=%s from=%d", partition, laggards, held_at)
+            message = _WAITS.format(brokers=", ".join(f"broker {each}" for each in laggards))
+            topic, number = partition.log.topic_partition
+            partition.host.problems.report(topic, number, ProblemKind.COMPACTION_WAITS, message, first_offset=held_at)
+
+    def _end_waiting(self) -> None:
+        self._withheld_below = self._held_count = 0
+        self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.COMPACTION_WAITS)
+
+    # --- the follower ----------------------------------------------------------------------------------------
+
+    @property
+    def keeps_copy(self) -> bool:
+        """True if the log must be set aside before it is copied anew. One that was still being copied need not."""
+        log = self._partition.log
+        return self.copies_anew is not None and log.removal_marks.copied_clean_below <= log.log_end_offset
+
+    def is_concerned(self, data: ReplicaPartitionData) -> bool:
+        """True if `check` is needed although the topic is not compacted: it has been."""
+        return self._partition.log.offset_gaps.allowed or data.offset_gaps or self.copies_anew is not None
+
+    def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
+        """Returns `action` if this log may be continued with the leader's, and else the next step of copying anew.
+
+        :raises KafkaStorageError: the disk failed; nothing may be appended.
+        """
+        partition = self._partition
+        if data.answers_copy_anew or self.copies_anew is not None:
+            return self._next_step(data)
+        log, marks = partition.log, partition.log.removal_marks
+        self._removable_below = data.removable_below
+        end_offset = log.log_end_offset
+        is_empty = log.log_start_offset == end_offset
+        if data.removed_below > self._checked_below and not is_empty:
+            front = Front(end_offset, log.clean_below, log.last_stable_offset(end_offset) < end_offset)
+            if not may_join(front, data.removed_below):
+                self.copy_anew(CopyAnew.MISSED_REMOVALS)
+                return AskAgain()
+        self._checked_below = data.removed_below
+        if data.removed_below > end_offset or max(data.clean_below, marks.copied_clean_below) > end_offset:
+            removed_below = data.removed_below if data.removed_below > end_offset else 0
+            clean_below = data.clean_below if is_empty else min(marks.copied_clean_below, data.clean_below)
+            try:
+                marks.update(max(marks.removed_below, removed_below), clean_below)
+            except OSError as error:
+                raise log.storage.error("cannot write the removal marks", error) from error
+        return action
+
+    def _next_step(self, data: ReplicaPartitionData) -> Action:
+        partition = self._partition
+        if self.copies_anew is None or not data.answers_copy_anew:
+            return AskAgain()
+        if self.copies_anew is CopyAnew.UNFIT_REPAIR and (data.has_damage or not partition.log.damage):
+            self.stop_copying_anew()  # a replica with a damaged range is better than none
+            return AskAgain()
+        if partition.electable:
+            partition.leave_isr()
+        if partition.electable or data.has_damage or data.counts_as_in_sync:
+            return BackOff(ErrorCode.REPLICA_NOT_AVAILABLE, for_metadata=True)
+        return StartOverAt(Offset(data.log_start_offset))
+
+    def copy_anew(self, reason: CopyAnew) -> None:
+        """Begins the steps at the top of this file with the next position."""
+        if self.copies_anew is None:
+            partition, log = self._partition, self._partition.log
+            self.copies_anew = reason
+            logger.warning("copies_anew partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
+            partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, _OUTDATED)
+
+    def stop_copying_anew(self) -> None:
+        """The log is empty now, or is to be checked again."""
+        if self.copies_anew is not None:
+            self.copies_anew, self._checked_below = None, 0
+            self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
+
+
+_WAITS: Final = (
+    "Compaction keeps tombstones and transaction markers whose time is over, so the log grows. It waits for {brokers} "
+    "to copy and compact them. Start such a broker, check that its log.cleaner.enable is true, or move the replica to "
+    "another broker."
+)
+_OUTDATED: Final = (
+    "Its log may have records whose tombstones or transaction markers its leader no longer has. It sets the log aside "
+    "and copies it anew, as soon as it has left the in-sync replicas and its leader has no damage."
+)
