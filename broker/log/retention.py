@@ -8,9 +8,11 @@ are deleted, from the front, and none that reaches past the high watermark, so t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
+
+_AHEAD_MS_MAX: Final = 86_400_000
 
 
 class SegmentAge(NamedTuple):
@@ -44,7 +46,9 @@ def deletable_segments(
         below_start = segment.end_offset <= log_start_offset and not is_last
         too_much = excess is not None and excess - segment.size_bytes >= 0
         too_old = (
-            now_ms is not None and retention_ms is not None and now_ms - _newest_ms(segment, now_ms) > retention_ms
+            now_ms is not None
+            and retention_ms is not None
+            and now_ms - newest_ms(segment.max_timestamp_ms, segment.modified_ms, now_ms) > retention_ms
         )
         if not (below_start or too_much or too_old):
             break
@@ -54,12 +58,11 @@ def deletable_segments(
     return count
 
 
-def _newest_ms(segment: SegmentAge, now_ms: int) -> int:
-    """Returns the time from which the age counts: the largest timestamp, or the last write if that is in the future.
+def newest_ms(max_timestamp_ms: int, modified_ms: int, now_ms: int) -> int:
+    """Returns the time from which the age of a segment counts: its largest timestamp, or else its last write.
 
     Kafka uses only the largest timestamp, so one record with a date in the year 3000 keeps its segment for a thousand
-    years. Timestamps in the future are ignored here (rule 28).
+    years. Timestamps far in the future are ignored here (rule 28). Those of the next day count: producers are often a
+    little ahead, and the time of the file is that of this machine's clock, which may have been far behind (rule 42).
     """
-    if 0 <= segment.max_timestamp_ms <= now_ms:
-        return segment.max_timestamp_ms
-    return segment.modified_ms
+    return max_timestamp_ms if 0 <= max_timestamp_ms <= now_ms + _AHEAD_MS_MAX else modified_ms

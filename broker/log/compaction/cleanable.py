@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, TypeVar
 
 from ..log_config import LogConfig
+from ..retention import newest_ms
 
 _RELATIVE_OFFSET_MAX = 2**31 - 1
 
@@ -58,7 +59,8 @@ def find_cleanable(
         if segment.end_offset <= first_dirty_offset:
             clean_bytes += segment.size_bytes
             continue
-        if config.min_compaction_lag_ms and _newest_ms(segment, now_ms) > now_ms - config.min_compaction_lag_ms:
+        written_ms = newest_ms(segment.max_timestamp_ms, segment.modified_ms, now_ms)
+        if config.min_compaction_lag_ms and written_ms > now_ms - config.min_compaction_lag_ms:
             break
         dirty_bytes += segment.size_bytes
         end_offset = segment.end_offset
@@ -69,13 +71,6 @@ def find_cleanable(
     lag_max = config.max_compaction_lag_ms
     overdue = lag_max is not None and oldest_ms < now_ms - lag_max
     return Cleanable(first_dirty_offset, end_offset, clean_bytes, dirty_bytes, overdue)
-
-
-def _newest_ms(segment: SegmentFacts, now_ms: int) -> int:
-    """As for retention: if the timestamp is in the future (rule 28), the last write counts."""
-    if 0 <= segment.max_timestamp_ms <= now_ms:
-        return segment.max_timestamp_ms
-    return segment.modified_ms
 
 
 T = TypeVar("T")

@@ -63,6 +63,10 @@ def test_rule_28_a_timestamp_in_the_future_does_not_keep_a_segment_for_ever() ->
     assert count(future, retention_ms=500_000) == 0
 
 
+def test_rule_42_a_file_that_a_slow_clock_has_written_does_not_make_a_new_record_old() -> None:
+    assert count([(10, 100, NOW + 5_000)], retention_ms=1_000) == 0
+
+
 def test_segments_without_timestamps_age_by_their_last_write() -> None:
     assert count([(10, 100, -1), (20, 100, -1)], retention_ms=500_001) == 0
     assert count([(10, 100, -1), (20, 100, -1)], retention_ms=499_999) == 2
