@@ -52,11 +52,12 @@ from .kafka.listener import KafkaListener
 from .log.folder.claim import FolderClaim
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import LogManager, OnProgress
-from .membership.client import ControllerClient
+from .membership.client import CONTROLLERS_BEHIND, ControllerClient
 from .membership.config_description import ConfigDescriber
 from .membership.cut_off import CutOffWatch, probe_broker
 from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerLifecycle, BrokerState
 from .membership.metadata_follower import MetadataFollower
+from .membership.metadata_store import MetadataStore, read_position
 from .membership.peer_watch import PeerWatch
 from .membership.producer_ids import ProducerIds
 from .membership.registration import Registration
@@ -167,7 +168,7 @@ class BrokerServer:
         if config.kafka is not None:
             self._kafka = KafkaListener(config.kafka)
             self._kafka_ports = self._kafka.bind()
-        self._controller = ControllerClient(config.controllers, self._clock, config.network)
+        self._controller = ControllerClient(config.controllers, self._clock, config.network, config.node_id)
         self._has_controller = True
         await self._confirm_cluster(claim)
         if config.worker_ids:
@@ -233,6 +234,8 @@ class BrokerServer:
         found later changes nothing: the broker serves all its other records.
         """
         if not self._serving:
+            if self._has_controller and self._controller.are_controllers_behind:
+                return CONTROLLERS_BEHIND
             return "the broker is starting: it loads its logs or waits for the controllers"
         if self._lifecycle.state is not BrokerState.RUNNING:
             return f"the broker's state is: {self._lifecycle.state.value}"
@@ -287,6 +290,9 @@ class BrokerServer:
                 await self._controller.cluster_id(timeout_ms=REGISTRATION_TIMEOUT_MS, expected=expected)
             )
             self._controller.cluster_id_expected = expected
+        seen = read_position(self._file_system, claim.folder)
+        if seen is not None and claim.properties.cluster_id in (None, seen.cluster_id):
+            self._controller.seen = seen
 
     async def _open_logs(self, claim: FolderClaim) -> None:
         """Opens the logs in a thread: recovery may take long, and a controller may run on the same event loop."""
@@ -411,12 +417,15 @@ class BrokerServer:
             transport=GrpcReplicaTransport(config.network),
         )
         self._prepare_elections()
+        self._metadata_store = MetadataStore(self._file_system, str(config.log_dir))
         self._metadata = MetadataFollower(
             self._controller,
             self._on_metadata,
             broker_id=config.node_id,
             on_fatal=self._fail,
             cluster_id=self._log_manager.cluster_id,
+            before_image=self._metadata_store.note,
+            are_logs_ahead=self._replica_manager.partitions.are_logs_ahead,
         )
         self._metadata.add_listener(self._lifecycle.metadata_applied)
         commands = self._admin_commands()
@@ -587,10 +596,11 @@ class BrokerServer:
         await self._transactions.coordinator.start()
         registered = self._lifecycle.broker_epoch + 1
         await self._metadata.start(registered)
-        if not await self._metadata.wait_for(registered, METADATA_TIMEOUT_MS):
-            raise KafkaError(
-                "the controllers registered this broker but did not send the cluster metadata; see their logs"
-            )
+        while not await self._metadata.wait_for(registered, METADATA_TIMEOUT_MS):
+            if not self._controller.are_controllers_behind:
+                raise KafkaError(
+                    "the controllers registered this broker but did not send the cluster metadata; see their logs"
+                )
         self._replica_manager.partitions.set_aside_strays(self._metadata.image)
 
     def _fail(self, error: Exception) -> None:
@@ -647,6 +657,7 @@ class BrokerServer:
         # This comes first, because new metadata would make this broker write to logs that are being closed.
         with _logged_if_slow("metadata"):
             await self._metadata.stop()
+            await self._metadata_store.close()
             await self._metrics.close()
         with _logged_if_slow("transactions"):
             await self._transactions.shutdown()

@@ -44,6 +44,7 @@ from .records import (
     scram_credential_record,
     topic_record,
 )
+from .recovery import KEEP_EVERYTHING, Recovery
 from .security.access_rules import AccessRules
 from .security.acls import AccessControlEntry
 from .security.quotas import QuotaEntity, Quotas, entity_of
@@ -94,6 +95,7 @@ class MetadataImage:
     access_rules: AccessRules = field(default_factory=AccessRules)
     scram_credentials: Mapping[ScramKey, ScramCredential] = field(default_factory=dict)
     quotas: Quotas = field(default_factory=dict)
+    recovery: Recovery = field(default_factory=Recovery)
 
     @classmethod
     def empty(cls) -> MetadataImage:
@@ -147,6 +149,8 @@ class MetadataImage:
         for entity, limits in self.quotas.items():
             for key, limit in limits.items():
                 yield client_quota_record(entity, key, limit)
+        if self.recovery.offset:  # after the settings, whose records would count as somebody setting them again
+            yield self.recovery.to_record()
 
     def topic_by_id(self, topic_id: TopicId) -> TopicImage | None:
         """Returns the topic with this id, if there is one."""
@@ -249,6 +253,7 @@ class _Replay:
     first_leader_epoch: LeaderEpoch = field(init=False)
     secret: bytes = field(init=False)
     metadata_version: int = field(init=False)
+    recovery: Recovery = field(init=False)
     access_rules: dict[AccessControlEntry, None] | None = None
     scram_credentials: dict[ScramKey, ScramCredential] | None = None
     quotas: dict[QuotaEntity, Mapping[str, float]] | None = None
@@ -262,6 +267,7 @@ class _Replay:
         self.first_leader_epoch = self.image.first_leader_epoch
         self.secret = self.image.secret
         self.metadata_version = self.image.metadata_version
+        self.recovery = self.image.recovery
 
     def finish(self, end_offset: MetadataOffset) -> MetadataImage:
         """Returns the next image."""
@@ -291,6 +297,7 @@ class _Replay:
             access_rules=image.access_rules if self.access_rules is None else AccessRules(self.access_rules),
             scram_credentials=image.scram_credentials if self.scram_credentials is None else self.scram_credentials,
             quotas=image.quotas if self.quotas is None else self.quotas,
+            recovery=self.recovery,
         )
 
     def replay(self, record: MetadataRecord) -> None:
@@ -321,6 +328,8 @@ class _Replay:
             self._scram_credential(record.scram_credential)
         elif kind == "client_quota":
             self._quota(record.client_quota.quota)
+        elif kind == "recovery":
+            self.recovery = Recovery.from_record(record.recovery)
         else:
             self._broker(record, kind)
 
@@ -395,6 +404,7 @@ class _Replay:
         name = self.topic_names.pop(topic_id)
         touched = self.partitions.pop(topic_id, None)
         topic = self.topics.pop(name)
+        self.recovery = self.recovery.without(name)
         self.partition_count -= len(topic.partitions if touched is None else touched)
         if (CONFIG_RESOURCE_TOPIC, name) in (self.image.configs if self.configs is None else self.configs):
             self._own_configs().pop((CONFIG_RESOURCE_TOPIC, name))
@@ -421,6 +431,8 @@ class _Replay:
     def _config(self, record: ConfigRecord) -> None:
         configs = self._own_configs()
         resource = (int(record.resource_type), record.resource_name)
+        if record.resource_type == CONFIG_RESOURCE_TOPIC and record.key in KEEP_EVERYTHING:
+            self.recovery = self.recovery.without(record.resource_name)
         entries = dict(configs.get(resource, {}))
         if record.HasField("value"):
             entries[record.key] = record.value

@@ -42,6 +42,7 @@ from .decisions import decision_version
 from .decisions.features import update_problem
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .decisions.security import SECRET_BYTES
+from .history_check import HistoryCheck
 from .mutation_quota import FREE, MutationQuota
 from .raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole, VoterChangeError
 from .raft.voters import Voter, VoterChange
@@ -127,6 +128,7 @@ class ActiveController:
         self._best_logs = best_logs
         self.problems: Final = problems or Problems(clock, controller_id=node_id)
         """What this controller sees itself, active or not. DescribeQuorum returns it."""
+        self.history: Final = HistoryCheck(lambda: machine.state, self.problems, self._commit_barrier, self._resign)
         self._trail = AuditTrail()
         self._mutations = MutationQuota()
         self._epoch: ControllerEpoch | None = None  # while active
@@ -153,7 +155,7 @@ class ActiveController:
     def role_changed(self, role: RaftRole, term: int) -> None:
         """The Raft node's role or term changed; LEADER comes once the state machine is current."""
         self._resign()
-        if role is RaftRole.LEADER:
+        if role is RaftRole.LEADER and not self.history.is_behind:
             self._becoming = asyncio.create_task(self._become_active(term), name="become-controller")
 
     async def stop(self) -> None:
@@ -162,6 +164,7 @@ class ActiveController:
         self._resign()
         if becoming is not None:
             await asyncio.wait({becoming})
+        await self.history.stop()
 
     async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse:
         """Carries out a command that came from outside."""
@@ -329,6 +332,13 @@ class ActiveController:
                 )
                 self._on_active()
             return
+
+    async def _commit_barrier(self) -> bool:
+        try:
+            await self._raft.propose(b"", timeout_ms=PROPOSE_TIMEOUT_MS)
+        except (NotRaftLeaderError, OutcomeUnknownError):
+            return False
+        return True
 
     def _resign(self) -> None:
         if self._becoming is not None and not self._becoming.done():

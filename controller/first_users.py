@@ -22,7 +22,7 @@ from .decisions.result import ItemError
 from .decisions.security import decide_credential
 from .raft.checked_properties import decode_properties, encode_properties
 from .raft.contract import WAY_OUT
-from .raft.durable_files import DiskFiles, DurableFiles
+from .raft.durable_files import DiskFiles, DurableFiles, read_or_refuse
 from .raft.quorum_folder import FIRST_USERS
 
 FIRST_USERS_MAX: Final = 100
@@ -113,7 +113,7 @@ def encode_users(users: Iterable[ScramCredential]) -> bytes:
 def read_users(data_folder: Path, file_system: DurableFiles | None = None) -> tuple[ScramCredential, ...]:
     """Returns the first users in the folder of a controller, if it has any. :raises DataFolderError: damaged"""
     path = data_folder / FIRST_USERS
-    data = (file_system or DiskFiles()).read(path)
+    data = read_or_refuse(file_system or DiskFiles(), path)
     if not data:
         return ()
     text = decode_properties(data, path, WAY_OUT)["users"]

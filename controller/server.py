@@ -18,7 +18,8 @@ from ..cluster.settings.node_config import Address
 from ..proto import controller_pb2, raft_pb2
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
-from ..proto.identifiers import NodeId
+from ..proto.identifiers import NONE_ID, NodeId
+from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
 from ..proto.transport.channels import controller_server, open_node_port
 from ..proto.transport.node_network import SocketDirectoryError
@@ -30,6 +31,7 @@ from .elections.unclean_recovery import UncleanRecovery
 from .first_start import check_is_new
 from .first_users import encode_users, read_users
 from .hand_over import leave_during_maintenance
+from .history_check import RecoveryNotices
 from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
@@ -46,6 +48,8 @@ from .state_machine import MetadataStateMachine
 STOP_GRACE_S: Final = 0.3
 SPARE_SPACE_S: Final = 30
 """How often spare space that was given up is taken again."""
+FILE_CHECK_S: Final = 60
+"""How often the files of the data folder are compared with what is in memory."""
 
 _SERVICES: Final = (
     controller_pb2.DESCRIPTOR.services_by_name["Controller"].full_name,
@@ -117,6 +121,7 @@ class ControllerServer:
             on_failure=on_failure,
             file_system=file_system or DiskFiles(self._spare),
             decision_version=decision_version.CURRENT,
+            on_file_mended=self._file_mended,
         )
         self._recovery = UncleanRecovery(
             self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
@@ -131,7 +136,8 @@ class ControllerServer:
             is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
         )
-        self._machine.on_change = self._sessions.image_changed
+        self._recovery_notices = RecoveryNotices(self._problems)
+        self._machine.on_change = self._image_changed
         self._controller = ActiveController(
             node_id=config.node_id,
             raft=self._raft,
@@ -188,6 +194,8 @@ class ControllerServer:
         """
         if not self._raft.is_voter and not self._raft.is_observer:
             return "the controller has no vote yet: it starts, or its data folder is not formatted"
+        if self._controller.history.is_behind:
+            return "the controllers are behind the brokers: run `klamm recover`"
         return "the quorum has no leader" if self._controller.active_id is None else None
 
     async def start(self) -> None:
@@ -217,6 +225,7 @@ class ControllerServer:
         await self._raft.start()
         self._fill_spare_space()
         await self._server.start()
+        self._keep_running(self._keep_files_whole(), "file-check")
         if self._config.auto_leader_rebalance:
             balance = keep_balanced(
                 self._controller,
@@ -242,7 +251,21 @@ class ControllerServer:
         await self._sessions.stop()
         self._service.close()
         await self._server.stop(STOP_GRACE_S)
+        self._raft.mend_files()  # the last moment at which their content is in memory
         await self._raft.stop()
+
+    def _image_changed(self) -> None:
+        self._sessions.image_changed()
+        self._recovery_notices.image_changed(self._machine.image)
+
+    async def _keep_files_whole(self) -> None:
+        while True:
+            await asyncio.sleep(FILE_CHECK_S)
+            self._raft.mend_files()
+
+    def _file_mended(self, name: str) -> None:
+        message = f"The file {name} of this controller was damaged, and is written again. Check its disk."
+        self._problems.note("", NONE_ID, ProblemKind.FILE_REBUILT, message)
 
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:

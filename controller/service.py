@@ -150,16 +150,23 @@ class ControllerService(ControllerServicer):
         next_offset = request.next_offset
         if next_offset < 0:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"next_offset must be at least 0, not {next_offset}")
+        while not self._closed and not self._controller.history.has_seen(request.broker_id, request.seen):
+            if self._controller.history.is_behind:
+                await context.abort(grpc.StatusCode.UNAVAILABLE, "the controllers are behind the brokers")
+            await log.wait_for_change()
         while not self._closed:
+            history = self._machine.state.history
             if next_offset < log.start_offset:
                 image = self._machine.image  # immutable: later commits follow it in the stream
                 for batch in snapshot_batches(image):
+                    batch.tenure_id = history.tenure_id_at(batch.end_offset)
                     yield batch
                 next_offset = image.end_offset
             elif (records := log.read(next_offset)) is None:
                 # The broker may also be ahead of this controller, which will catch up.
                 await log.wait_for_change()
             else:
+                records.tenure_id = history.tenure_id_at(records.end_offset)
                 yield records
                 next_offset = records.end_offset
 
@@ -168,7 +175,9 @@ class ControllerService(ControllerServicer):
     ) -> DescribeQuorumResponse:
         """Returns the leader, and how far each controller is, as far as this one knows."""
         image = self._machine.image
+        is_current = self._controller.history.has_seen(request.broker_id, request.seen)
         active_id = self._controller.active_id
+        is_ready = self._controller.is_active or (active_id is not None and active_id != self._node_id)
         return DescribeQuorumResponse(
             controller_id=self._node_id,
             active_controller_id=NONE_ID if active_id is None else active_id,
@@ -189,7 +198,8 @@ class ControllerService(ControllerServicer):
                 )
                 for node_id, observer in sorted(self._raft.observers.items())
             ],
-            ready=self._controller.is_active or (active_id is not None and active_id != self._node_id),
+            ready=is_ready and is_current,
+            is_behind=self._controller.history.is_behind,
             voter=self._raft.is_voter,
             participants=self._raft.participants,
             quorum_id=self._raft.quorum_id,

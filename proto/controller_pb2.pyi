@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from klamm.proto import clock_pb2 as _clock_pb2
 from klamm.proto import command_pb2 as _command_pb2
+from klamm.proto import metadata_pb2 as _metadata_pb2
 from klamm.proto import problems_pb2 as _problems_pb2
 import builtins as _builtins
 import sys
@@ -280,21 +281,27 @@ class FollowMetadataRequest(_message.Message):
     BROKER_ID_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    SEEN_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     next_offset: _builtins.int
     """0: from the beginning"""
     cluster_id: _builtins.str
     """"" if not known yet; another cluster's is refused"""
+    @_builtins.property
+    def seen(self) -> _metadata_pb2.MetadataPosition:
+        """nothing is sent by a controller that lacks some of this"""
+
     def __init__(
         self,
         *,
         broker_id: _builtins.int = ...,
         next_offset: _builtins.int = ...,
         cluster_id: _builtins.str = ...,
+        seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "cluster_id", b"cluster_id", "next_offset", b"next_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "cluster_id", b"cluster_id", "next_offset", b"next_offset", "seen", b"seen"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -305,16 +312,24 @@ class DescribeQuorumRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     WITHOUT_PROBLEMS_FIELD_NUMBER: _builtins.int
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    SEEN_FIELD_NUMBER: _builtins.int
     without_problems: _builtins.bool
     """the caller only looks for the active controller"""
+    broker_id: _builtins.int
+    """Of a broker that looks for the active controller. One that lacks some of what it has seen is not `ready` for it."""
+    @_builtins.property
+    def seen(self) -> _metadata_pb2.MetadataPosition: ...
     def __init__(
         self,
         *,
         without_problems: _builtins.bool = ...,
+        broker_id: _builtins.int = ...,
+        seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["without_problems", b"without_problems"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "seen", b"seen", "without_problems", b"without_problems"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -380,6 +395,7 @@ class DescribeQuorumResponse(_message.Message):
     VOTER_FIELD_NUMBER: _builtins.int
     PARTICIPANTS_FIELD_NUMBER: _builtins.int
     QUORUM_ID_FIELD_NUMBER: _builtins.int
+    IS_BEHIND_FIELD_NUMBER: _builtins.int
     DISKS_FIELD_NUMBER: _builtins.int
     OBSERVERS_FIELD_NUMBER: _builtins.int
     controller_id: _builtins.int
@@ -396,6 +412,8 @@ class DescribeQuorumResponse(_message.Message):
     voter: _builtins.bool
     """false: wiped and waiting to be re-admitted"""
     quorum_id: _builtins.str
+    is_behind: _builtins.bool
+    """a broker has seen metadata that the quorum has lost; it decides nothing"""
     @_builtins.property
     def problems(self) -> _problems_pb2.ProblemReport:
         """its own; the active controller adds those of the brokers"""
@@ -429,12 +447,13 @@ class DescribeQuorumResponse(_message.Message):
         voter: _builtins.bool = ...,
         participants: _abc.Iterable[_builtins.int] | None = ...,
         quorum_id: _builtins.str = ...,
+        is_behind: _builtins.bool = ...,
         disks: _abc.Iterable[Global___BrokerDisk] | None = ...,
         observers: _abc.Iterable[Global___QuorumNode] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "is_behind", b"is_behind", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

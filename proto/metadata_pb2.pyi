@@ -566,6 +566,38 @@ class ClientQuotaRecord(_message.Message):
 Global___ClientQuotaRecord: _TypeAlias = ClientQuotaRecord  # noqa: Y015
 
 @_typing.final
+class RecoveryRecord(_message.Message):
+    """The last `klamm recover`. Only snapshots have this record."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OFFSET_FIELD_NUMBER: _builtins.int
+    UNSET_TOPICS_FIELD_NUMBER: _builtins.int
+    CLOSED_ACCESS_FIELD_NUMBER: _builtins.int
+    offset: _builtins.int
+    """where the metadata log began again"""
+    closed_access: _builtins.bool
+    """ACLs may be lost, so entries were added that deny everything"""
+    @_builtins.property
+    def unset_topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """their settings may be lost"""
+
+    def __init__(
+        self,
+        *,
+        offset: _builtins.int = ...,
+        unset_topics: _abc.Iterable[_builtins.str] | None = ...,
+        closed_access: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed_access", b"closed_access", "offset", b"offset", "unset_topics", b"unset_topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecoveryRecord: _TypeAlias = RecoveryRecord  # noqa: Y015
+
+@_typing.final
 class MetadataRecord(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -582,6 +614,7 @@ class MetadataRecord(_message.Message):
     ACCESS_CONTROL_ENTRY_FIELD_NUMBER: _builtins.int
     SCRAM_CREDENTIAL_FIELD_NUMBER: _builtins.int
     CLIENT_QUOTA_FIELD_NUMBER: _builtins.int
+    RECOVERY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
     @_builtins.property
@@ -608,6 +641,8 @@ class MetadataRecord(_message.Message):
     def scram_credential(self) -> Global___ScramCredentialRecord: ...
     @_builtins.property
     def client_quota(self) -> Global___ClientQuotaRecord: ...
+    @_builtins.property
+    def recovery(self) -> Global___RecoveryRecord: ...
     def __init__(
         self,
         *,
@@ -624,12 +659,13 @@ class MetadataRecord(_message.Message):
         access_control_entry: Global___AccessControlEntryRecord | None = ...,
         scram_credential: Global___ScramCredentialRecord | None = ...,
         client_quota: Global___ClientQuotaRecord | None = ...,
+        recovery: Global___RecoveryRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "recovery"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -647,6 +683,7 @@ class MetadataBatch(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     LAST_OF_SNAPSHOT_FIELD_NUMBER: _builtins.int
     MID_COMMAND_FIELD_NUMBER: _builtins.int
+    TENURE_ID_FIELD_NUMBER: _builtins.int
     base_offset: _builtins.int
     """of records[0]"""
     is_snapshot: _builtins.bool
@@ -657,6 +694,8 @@ class MetadataBatch(_message.Message):
     """a large snapshot comes in several batches"""
     mid_command: _builtins.bool
     """more records of the same command follow: act on none of them before all are there"""
+    tenure_id: _builtins.int
+    """of the last record before end_offset; 0: not known"""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     def __init__(
@@ -668,14 +707,82 @@ class MetadataBatch(_message.Message):
         records: _abc.Iterable[Global___MetadataRecord] | None = ...,
         last_of_snapshot: _builtins.bool = ...,
         mid_command: _builtins.bool = ...,
+        tenure_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "end_offset", b"end_offset", "is_snapshot", b"is_snapshot", "last_of_snapshot", b"last_of_snapshot", "mid_command", b"mid_command", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "end_offset", b"end_offset", "is_snapshot", b"is_snapshot", "last_of_snapshot", b"last_of_snapshot", "mid_command", b"mid_command", "records", b"records", "tenure_id", b"tenure_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MetadataBatch: _TypeAlias = MetadataBatch  # noqa: Y015
+
+@_typing.final
+class ControllerTenure(_message.Message):
+    """One controller was active from this offset on (cluster/history.py)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    CONTROLLER_EPOCH_FIELD_NUMBER: _builtins.int
+    TENURE_ID_FIELD_NUMBER: _builtins.int
+    start_offset: _builtins.int
+    controller_epoch: _builtins.int
+    tenure_id: _builtins.int
+    """random"""
+    def __init__(
+        self,
+        *,
+        start_offset: _builtins.int = ...,
+        controller_epoch: _builtins.int = ...,
+        tenure_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_epoch", b"controller_epoch", "start_offset", b"start_offset", "tenure_id", b"tenure_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ControllerTenure: _TypeAlias = ControllerTenure  # noqa: Y015
+
+@_typing.final
+class MetadataPosition(_message.Message):
+    """How far a broker has seen the metadata log, and which one."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    CONTROLLER_EPOCH_FIELD_NUMBER: _builtins.int
+    TENURE_ID_FIELD_NUMBER: _builtins.int
+    SETTINGS_OFFSET_FIELD_NUMBER: _builtins.int
+    LOGS_ARE_AHEAD_FIELD_NUMBER: _builtins.int
+    cluster_id: _builtins.str
+    end_offset: _builtins.int
+    controller_epoch: _builtins.int
+    tenure_id: _builtins.int
+    """of the last record; 0: not known"""
+    settings_offset: _builtins.int
+    """no setting, ACL or user has changed since this end offset"""
+    logs_are_ahead: _builtins.bool
+    """the broker's logs have leader epochs that the metadata at this offset lack"""
+    def __init__(
+        self,
+        *,
+        cluster_id: _builtins.str = ...,
+        end_offset: _builtins.int = ...,
+        controller_epoch: _builtins.int = ...,
+        tenure_id: _builtins.int = ...,
+        settings_offset: _builtins.int = ...,
+        logs_are_ahead: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "controller_epoch", b"controller_epoch", "end_offset", b"end_offset", "logs_are_ahead", b"logs_are_ahead", "settings_offset", b"settings_offset", "tenure_id", b"tenure_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MetadataPosition: _TypeAlias = MetadataPosition  # noqa: Y015
 
 @_typing.final
 class RememberedResponse(_message.Message):
@@ -714,6 +821,7 @@ class ControllerSnapshot(_message.Message):
     RESPONSES_FIELD_NUMBER: _builtins.int
     LAST_TIME_MS_FIELD_NUMBER: _builtins.int
     DECISION_VERSION_FIELD_NUMBER: _builtins.int
+    TENURES_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     """1"""
     end_offset: _builtins.int
@@ -727,6 +835,10 @@ class ControllerSnapshot(_message.Message):
     def responses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RememberedResponse]:
         """oldest first"""
 
+    @_builtins.property
+    def tenures(self) -> _containers.RepeatedCompositeFieldContainer[Global___ControllerTenure]:
+        """oldest first"""
+
     def __init__(
         self,
         *,
@@ -736,10 +848,11 @@ class ControllerSnapshot(_message.Message):
         responses: _abc.Iterable[Global___RememberedResponse] | None = ...,
         last_time_ms: _builtins.int = ...,
         decision_version: _builtins.int = ...,
+        tenures: _abc.Iterable[Global___ControllerTenure] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses", "tenures", b"tenures"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

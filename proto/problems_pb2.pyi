@@ -52,6 +52,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """
     SETTINGS_LOST: _ProblemKind.ValueType  # 33
     """a recovered topic deletes nothing until its settings are given again"""
+    ACCESS_CLOSED: _ProblemKind.ValueType  # 43
+    """a recovered cluster denies everything until its ACLs are checked"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
@@ -101,6 +103,8 @@ records that a replica had to give up are kept in a folder of their own
 """
 SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
+ACCESS_CLOSED: ProblemKind.ValueType  # 43
+"""a recovered cluster denies everything until its ACLs are checked"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55

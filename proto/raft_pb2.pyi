@@ -175,8 +175,11 @@ class VoterSet(_message.Message):
 
     VOTERS_FIELD_NUMBER: _builtins.int
     REQUEST_ID_FIELD_NUMBER: _builtins.int
+    RECOVERED_INDEX_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """of the request for this change: a repeated one has been carried out"""
+    recovered_index: _builtins.int
+    """`klamm recover` began the log with this entry; 0: never"""
     @_builtins.property
     def voters(self) -> _containers.RepeatedCompositeFieldContainer[Global___Voter]:
         """by id"""
@@ -186,10 +189,11 @@ class VoterSet(_message.Message):
         *,
         voters: _abc.Iterable[Global___Voter] | None = ...,
         request_id: _builtins.bytes = ...,
+        recovered_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["request_id", b"request_id", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["recovered_index", b"recovered_index", "request_id", b"request_id", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,7 +24,8 @@ from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
-from ...proto.identifiers import ControllerEpoch, NodeId
+from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
+from ...proto.metadata_pb2 import MetadataPosition
 from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import address_of, controller_channel
 from ...proto.transport.node_network import TCP, NodeNetwork
@@ -46,6 +47,8 @@ SEARCH_ROUNDS_FAST: Final = 25  # an election is over before that many rounds
 RETRY_PAUSE_MS: Final = 20
 RETRY_PAUSE_MS_MAX: Final = 400
 ATTEMPT_TIMEOUT_MS: Final = 3_000
+CONTROLLERS_BEHIND: Final = "the controllers lack metadata that a broker has seen; stop them, and run `klamm recover`"
+_WHO_IS_ACTIVE: Final = DescribeQuorumRequest(without_problems=True)
 
 # After these errors the same command is sent again: it was not carried out, or that is unknown.
 _RETRIED: Final = frozenset(
@@ -103,7 +106,9 @@ class ActiveController:
 class ControllerClient:
     """Sends commands to the active controller, and finds it. Lives on one event loop."""
 
-    def __init__(self, bootstrap: Sequence[tuple[str, int]], clock: Clock, network: NodeNetwork = TCP) -> None:
+    def __init__(
+        self, bootstrap: Sequence[tuple[str, int]], clock: Clock, network: NodeNetwork = TCP, broker_id: int = NONE_ID
+    ) -> None:
         self._clock = clock
         self._network = network
         self._links = {
@@ -117,6 +122,15 @@ class ControllerClient:
         self.cluster_id_expected = ""
         """Set it once the cluster of this broker is known: controllers of others are ignored from then on. One that was
         formatted as new by mistake leads a cluster of its own, perhaps at an address that brokers know."""
+        self.seen = MetadataPosition()
+        """How far this broker has seen the metadata. Controllers that have less are refused (rule 43)."""
+        self._broker_id = broker_id
+        self._behind: ControllerLink | None = None
+
+    @property
+    def are_controllers_behind(self) -> bool:
+        """True since a controller has said so, until there is an active one again."""
+        return self._behind is not None
 
     async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse:
         """Has the active controller carry out a command exactly once.
@@ -134,7 +148,7 @@ class ControllerClient:
                 return CommandResponse(
                     error_code=ErrorCode.REQUEST_TIMED_OUT,
                     error_message=f"no response from the active controller within {timeout_ms} ms "
-                    f"({self._addresses()})",
+                    f"({self._addresses()}){f'; {CONTROLLERS_BEHIND}' if self._behind else ''}",
                     active_controller_id=-1,
                 )
             response = await self._attempt(command, remaining_ms)
@@ -175,7 +189,7 @@ class ControllerClient:
     async def describe_quorum(self, *, timeout_ms: int = 1_000) -> DescribeQuorumResponse | None:
         """The state of the quorum according to the active controller, or else to any other. None if none answers."""
         active = self._active
-        links = [active.link] if active is not None else []
+        links = [active.link] if active is not None else [*filter(None, (self._behind,))]
         links += [link for link in self._links.values() if link not in links]
         for link in links:
             response = await self._ask(link, timeout_ms, with_problems=True)
@@ -251,6 +265,11 @@ class ControllerClient:
         self._wake()
         self._start_search()
 
+    def search_again(self, reason: str) -> None:
+        """Call this when `seen` has changed so that the active controller may have to be refused."""
+        if self._active is not None:
+            self.report_failure(self._active, reason)
+
     def suspect(self, active: ActiveController) -> None:
         """Call this when `active` has been silent for a while. Asks whether another controller is active.
 
@@ -307,7 +326,7 @@ class ControllerClient:
         current = self._active  # not None if it was only suspected
         if current is not None and current.controller_epoch >= found.controller_epoch:
             return
-        self._active = found
+        self._active, self._behind = found, None
         self._epoch_seen = max(self._epoch_seen, found.controller_epoch)
         logger.info(
             "controller_found controller=%d epoch=%d address=%s",
@@ -359,10 +378,18 @@ class ControllerClient:
         self, link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
     ) -> DescribeQuorumResponse | None:
         """The answer of a controller, or None if there is none, or if it belongs to another cluster."""
-        response = await _probe(link, timeout_ms, with_problems=with_problems)
-        if response is None or not (response.cluster_id and self.cluster_id_expected):
-            return response
-        return response if response.cluster_id == self.cluster_id_expected else None
+        seen = self.seen if self.seen.end_offset else None
+        request = DescribeQuorumRequest(without_problems=not with_problems, broker_id=self._broker_id, seen=seen)
+        response = await _probe(link, timeout_ms, request)
+        if response is None or (response.cluster_id and self.cluster_id_expected not in ("", response.cluster_id)):
+            return None
+        if response.is_behind and self._active is None:
+            if self._behind is None:
+                logger.error("controllers_behind address=%s action=%s", link.address, CONTROLLERS_BEHIND)
+            self._behind = link
+        if seen is not None and response.cluster_id == seen.cluster_id:
+            response.ready &= response.metadata_end_offset >= seen.end_offset  # older versions do not compare
+        return response
 
     def learn(self, addresses: Iterable[tuple[str, int]]) -> None:
         """Notes where controllers are, so that this broker finds them when the active one is gone."""
@@ -396,9 +423,8 @@ async def _call(call: grpc.aio.UnaryUnaryCall[Any, T]) -> T:
 
 
 async def _probe(
-    link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
+    link: ControllerLink, timeout_ms: int, request: DescribeQuorumRequest = _WHO_IS_ACTIVE
 ) -> DescribeQuorumResponse | None:
-    request = DescribeQuorumRequest(without_problems=not with_problems)
     try:
         return await link.stub.DescribeQuorum(request, timeout=timeout_ms / 1000)
     except grpc.aio.AioRpcError as error:

@@ -415,6 +415,8 @@ class BrokerLifecycle:
                 await asyncio.sleep(jittered(DUPLICATE_PAUSE_MS) / 1000)
             elif code is not ErrorCode.REQUEST_TIMED_OUT:
                 raise error_for(code, response.error_message)
+            elif self._client.are_controllers_behind:
+                timeout_ms = None  # another start would not help: it waits for `klamm recover`
             elif timeout_ms is not None:
                 raise KafkaTimeoutError(f"broker {self._id()} could not register: {response.error_message}")
 

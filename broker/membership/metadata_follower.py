@@ -7,6 +7,9 @@ busy arrive together. `image` is always one that the broker has applied, which i
 
 A starting broker does not apply images from before its registration: in those it may still lead partitions that others
 lead now, or lack replicas that it has again. The first image that it applies contains its own registration.
+
+It tells the controllers how far it has seen the metadata, also in earlier runs, and they send nothing if they have less
+(rule 43). A broker that has no note of that compares the first image with its logs instead.
 """
 
 from __future__ import annotations
@@ -19,11 +22,12 @@ from typing import Final
 import grpc
 import grpc.aio
 
+from ...cluster.history import position_of
 from ...cluster.image import MetadataImage
 from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
-from ...proto.metadata_pb2 import MetadataBatch
+from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
 from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import error_number
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
@@ -49,8 +53,12 @@ class MetadataFollower:
         broker_id: BrokerId,
         on_fatal: Callable[[Exception], None],
         cluster_id: str | None = None,
+        before_image: Callable[[MetadataImage, MetadataPosition], None] = lambda _image, _position: None,
+        are_logs_ahead: Callable[[MetadataImage], bool] = lambda _: False,
     ) -> None:
-        """`on_image(old, new)` applies a change.
+        """`on_image(old, new)` applies a change, and `before_image` is called before that.
+
+        `are_logs_ahead` tells whether the broker's logs have leader epochs that an image lacks.
 
         `on_fatal` is called if that raises, because the broker then no longer matches its metadata. It is also called
         if the controllers do not belong to the cluster `cluster_id`.
@@ -58,6 +66,10 @@ class MetadataFollower:
         self._client = controller_client
         self._on_image = on_image
         self._on_fatal = on_fatal
+        self._before_image = before_image
+        self._are_logs_ahead = are_logs_ahead
+        self._compares_logs = not controller_client.seen.end_offset
+        self._position = MetadataPosition()  # of _replayed
         self._broker_id = broker_id
         self._cluster_id = cluster_id
         self._replayed = MetadataImage.empty()  # ahead of _applied while the broker applies an image
@@ -112,15 +124,28 @@ class MetadataFollower:
     async def _apply(self) -> None:
         while True:
             old, new = self._applied, self._replayed
-            if new is old or new.end_offset < self._act_from:
+            if new is old or new.end_offset < self._act_from or self._is_refused(new):
                 await self._replayed_more.wait()
                 continue
+            self._before_image(new, self._position)
             await self._on_image(old, new)
             self._applied = new
             self._applied_more.set()
             self._applied_more.clear()
             for listener in self._listeners:
                 listener(new)
+
+    def _is_refused(self, image: MetadataImage) -> bool:
+        """True from an image that is older than the logs, until `klamm recover` has begun another history."""
+        seen = self._client.seen
+        if seen.logs_are_ahead:
+            return True
+        if self._compares_logs and self._are_logs_ahead(image):
+            seen.logs_are_ahead = True
+            self._client.search_again("its metadata are older than the logs of this broker")
+            return True
+        self._compares_logs = False
+        return False
 
     async def _follow(self) -> None:
         pause_ms = RETRY_PAUSE_MS
@@ -157,7 +182,10 @@ class MetadataFollower:
         self._snapshot = self._partial = None
         cluster_id = self._replayed.cluster_id or self._cluster_id or ""
         request = FollowMetadataRequest(
-            broker_id=self._broker_id, next_offset=self._replayed.end_offset, cluster_id=cluster_id
+            broker_id=self._broker_id,
+            next_offset=self._replayed.end_offset,
+            cluster_id=cluster_id,
+            seen=self._client.seen,
         )
         call = active.link.stub.FollowMetadata(request)
         try:
@@ -182,7 +210,7 @@ class MetadataFollower:
             self._partial = image
             return
         self._partial = None
-        self._publish(image)
+        self._publish(image, batch.tenure_id)
 
     def _take_snapshot(self, batch: MetadataBatch) -> None:
         building = self._snapshot if self._snapshot is not None else MetadataImage.empty()
@@ -194,9 +222,12 @@ class MetadataFollower:
         # A controller that is behind may send an older snapshot, but metadata must never go back.
         if building.end_offset > self._replayed.end_offset:
             logger.info("metadata_snapshot_loaded end_offset=%d", building.end_offset)
-            self._publish(building)
+            self._publish(building, batch.tenure_id)
 
-    def _publish(self, image: MetadataImage) -> None:
-        self._replayed = image
+    def _publish(self, image: MetadataImage, tenure_id: int) -> None:
+        self._replayed, self._position = image, position_of(image, tenure_id)
+        seen = self._client.seen
+        if seen.end_offset < (image.recovery.offset if seen.logs_are_ahead else image.end_offset):
+            self._client.seen = position_of(image, tenure_id)
         self._replayed_more.set()
         self._replayed_more.clear()

@@ -105,6 +105,7 @@ class Partitions:
         self._full_brokers = full_brokers
         self._image = MetadataImage.empty()
         self._applied_offset = 0  # all partitions have applied the metadata up to this offset
+        self._is_new_history = False  # the metadata that are being applied are the first since `klamm recover`
         self._configs: dict[TopicId, TopicConfig] = {}
         self._unsettled: dict[LeaderReplica, None] = {}  # leaders whose state depends on time
         self._unbegun: dict[Partition, None] = {}  # leaders that the full disk keeps from beginning
@@ -382,6 +383,7 @@ class Partitions:
             await self._one_by_one(self._reconfigure, delta.configs_changed)
             if new.configs is not old.configs:
                 self._take_quotas(new)
+            self._is_new_history = old.end_offset < new.recovery.offset
             await self._one_by_one(self._remove_deleted, local.to_remove_deleted)
             await self._one_by_one(self._remove_reassigned, local.to_remove_reassigned)
             self._count_isr_changes(old, local.to_lead)
@@ -540,14 +542,26 @@ class Partitions:
         self.problems.replica_removed(*name)
         self.conflicts.replica_removed(partition.log.topic_partition)
         try:
+            if self._is_new_history:  # nobody has asked for a deletion: the recovery may not have known this replica
+                self._log_manager.set_aside(topic_id_partition)
+                self.conflicts.folders_changed()
             # Whoever moves a replica means to move its records, not to lose those that no other replica has (rule 36).
-            if partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            elif partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 self._log_manager.set_aside(topic_id_partition, SetAsideReason.CONFLICT)
                 self.conflicts.folders_changed()
             else:
                 self._log_manager.delete(topic_id_partition)
         except KafkaStorageError as failure:
             logger.error("log_delete_failed partition=%s error=%s", partition, failure)
+
+    def are_logs_ahead(self, image: MetadataImage) -> bool:
+        """True if a log has a leader epoch that its partition has not reached in `image` (rule 43)."""
+        for key, log in self._log_manager.logs.items():
+            found = image.partition(key.topic_id, key.partition)
+            if found is not None and (epoch := log.epoch_cache.latest_epoch or 0) > found.leader_epoch:
+                logger.error("log_ahead_of_metadata partition=%s epoch=%d", log.topic_partition, epoch)
+                return True
+        return False
 
     def set_aside_strays(self, image: MetadataImage) -> int:
         """Sets aside logs of unknown topics and of partitions without a replica here (rule 24). Returns their number.

@@ -128,7 +128,13 @@ def _changes(
         problem = conflict({name: value for name, value in {**stored, **wanted}.items() if value is not None})
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
-    return [config_record(*key, name, value) for name, value in sorted(wanted.items()) if stored.get(name) != value]
+    # After a recovery, the record of an unchanged value tells that somebody has confirmed it.
+    is_unset = resource.resource_type == CONFIG_RESOURCE_TOPIC and resource.resource_name in image.recovery.unset_topics
+    return [
+        config_record(*key, name, value)
+        for name, value in sorted(wanted.items())
+        if is_unset or stored.get(name) != value
+    ]
 
 
 def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsResource) -> ItemError | None:

@@ -10,17 +10,18 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.invariant import InvariantError
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId, MetadataOffset, TopicId
-from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord, RememberedResponse
+from ...proto.metadata_pb2 import ControllerSnapshot, ControllerTenure, MetadataRecord, RememberedResponse
 from ..raft.contract import WAY_OUT, StateError
 from .activation import decide_allocate_producer_ids, decide_become_controller
 from .alter_partition import decide_alter_partition
@@ -141,6 +142,7 @@ class ControllerState:
     responses: RememberedResponses
     last_time_ms: int  # the latest time of a command; never decreases
     decision_version: int = 0  # the newest version of a command so far
+    history: History = field(default_factory=History)
 
     @classmethod
     def empty(cls) -> ControllerState:
@@ -158,6 +160,7 @@ class ControllerState:
             ],
             last_time_ms=self.last_time_ms,
             decision_version=self.decision_version,
+            tenures=[ControllerTenure(**tenure._asdict()) for tenure in self.history.tenures],
         ).SerializeToString()
 
     @classmethod
@@ -178,7 +181,8 @@ class ControllerState:
         except (DecodeError, InvariantError, LookupError, ValueError) as error:
             raise StateError(f"the snapshot is damaged: {error}. {WAY_OUT}") from error
         responses = RememberedResponses.of((response.request_id, response.response) for response in snapshot.responses)
-        return cls(image, responses, snapshot.last_time_ms, snapshot.decision_version)
+        tenures = tuple(Tenure(each.start_offset, each.controller_epoch, each.tenure_id) for each in snapshot.tenures)
+        return cls(image, responses, snapshot.last_time_ms, snapshot.decision_version, History(tenures))
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,7 +257,10 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
         responses = responses.with_response(command.request_id, response.SerializeToString(deterministic=True))
     last_time_ms = max(state.last_time_ms, command.time_ms)
     version = max(state.decision_version, command.decision_version)
-    return Applied(ControllerState(image, responses, last_time_ms, version), result.records, response)
+    history = state.history
+    if image.controller_epoch != state.image.controller_epoch:
+        history = history.with_tenure(Tenure(state.image.end_offset, image.controller_epoch, command.seed))
+    return Applied(ControllerState(image, responses, last_time_ms, version, history), result.records, response)
 
 
 def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> MetadataImage:

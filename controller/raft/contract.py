@@ -72,7 +72,7 @@ WAY_OUT: Final = (
     "If a majority of the controllers still has its data, this one can start empty and copy everything from the "
     "leader: stop it, run `python -m klamm.controller.format readmit --set-aside --config FILE` with its configuration "
     "file, and start it again. In a cluster of `klamm up`, run `klamm controller readmit N --set-aside` and then "
-    "`klamm controller start N`, or `klamm up` if all nodes are down. Otherwise restore the folder from a backup"
+    "`klamm controller start N`, or `klamm up` if all nodes are down. Otherwise run `klamm recover`"
 )
 """Tells the operator what to do about a data folder that cannot be trusted; ends the messages of such errors."""
 

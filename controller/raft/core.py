@@ -92,7 +92,7 @@ class RaftCore:
         self._entries_since_snapshot = 0
         self._bytes_since_snapshot = 0
         self._marked_at_ms = 0
-        snapshots = SnapshotStore(
+        self._snapshots = SnapshotStore(
             folder.file_system,
             folder.folder,
             state_machine.snapshot,
@@ -102,7 +102,7 @@ class RaftCore:
         self._change: _PendingChange | None = None
         self._transfer: LeadershipTransfer | None = None
         self._library: Any = library(folder=folder, applier=self, config=config, clock=clock, random=random)
-        self._library.load(snapshots)
+        self._library.load(self._snapshots)
         self._reported_role = self.role
 
     @property
@@ -432,6 +432,15 @@ class RaftCore:
         """The time, in seconds of the clock, at which `step` must be called even without any input."""
         tick_s = float(self._library.next_tick_s())
         return tick_s if self._transfer is None else min(tick_s, self._transfer.deadline_ms / 1000)
+
+    @property
+    def is_file_check_due(self) -> bool:
+        """True if `mend_files` should be called soon."""
+        return self._snapshots.is_check_due
+
+    def mend_files(self) -> list[str]:
+        """Writes the files again that are damaged or missing, from memory (rule 25). Returns their names."""
+        return [*self._folder.mend(), *([SnapshotStore.FILE_NAME] if self._snapshots.mend() else [])]
 
     def take_role_changes(self) -> list[tuple[RaftRole, int]]:
         """Changes of (role, term) since the last call, in order."""

@@ -6,6 +6,7 @@ A `JournalFile` is written in place, and nothing in it counts before `sync` has 
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,7 +15,7 @@ from typing import Final, Protocol
 
 from ...cluster.process.file_system import RealFileSystem, is_out_of_space, user_of, write_all, write_file_atomically
 from ...cluster.process.folder_owner import LOCK
-from .contract import DataFolderError
+from .contract import WAY_OUT, DataFolderError
 
 logger = logging.getLogger(__name__)
 
@@ -64,6 +65,25 @@ class Lock(Protocol):
 
     def release(self) -> None:
         """Gives the folder back."""
+
+
+def read_or_refuse(file_system: DurableFiles, path: Path) -> bytes | None:
+    """The whole file; None if there is none. :raises DataFolderError: it has a bad sector"""
+    try:
+        return file_system.read(path)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        raise DataFolderError(f"{path}: the disk cannot read the file ({error.strerror}). {WAY_OUT}") from error
+
+
+def mend_file(file_system: DurableFiles, path: Path, content: bytes) -> bool:
+    """Writes a file again unless it can be read and has this content. Returns True if it was written."""
+    with suppress(OSError):
+        if file_system.read(path) == content:
+            return False
+    file_system.replace(path, content)
+    return True
 
 
 class SpareSpace:

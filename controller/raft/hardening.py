@@ -331,7 +331,7 @@ class HardenedRaft(RaftMessages):
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
         del clearJournal  # a snapshot replaces the journal only if the two do not fit
-        self._take_snapshot(self._SyncObj__serializer.load())
+        self._take_snapshot(self._SyncObj__serializer.newest)
 
 
 class _NoPoller:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import overload
 
@@ -19,7 +20,7 @@ from ...cluster.invariant import invariant
 from ...cluster.process.file_system import is_out_of_space
 from ...proto.identifiers import NodeId
 from .contract import VOTERS, WAY_OUT, DataFolderError, Entry
-from .durable_files import DurableFiles, JournalFile
+from .durable_files import DurableFiles, JournalFile, read_or_refuse
 from .journal_format import SYNCED_END_AT, encode_entry, encode_file, encode_synced_end, scan_journal
 from .vote_store import VoteStore
 from .voters import VoterHistory
@@ -70,7 +71,7 @@ class Journal:
         :raises DataFolderError: it is missing, or durable entries are damaged
         """
         path = folder / cls.FILE_NAME
-        data = file_system.read(path)
+        data = read_or_refuse(file_system, path)
         if data is None:
             raise DataFolderError(
                 f"{path}: the file is missing, so this controller does not know what it has acknowledged. {WAY_OUT}"
@@ -179,6 +180,16 @@ class Journal:
         self._entries, self._offsets = kept, offsets
         self._end = self._allocated = self._marked = len(data)
         self.voters.truncate_from(self.last_index + 1)
+
+    def mend(self) -> list[str]:
+        """Writes the journal and the vote again if their files are damaged or missing. Returns the names of these."""
+        mended = [VoteStore.FILE_NAME] if self._votes.mend() else []
+        with suppress(OSError, DataFolderError):
+            on_disk = scan_journal(self._file_system.read(self._path) or b"", self._path).entries
+            if on_disk == self._entries[: len(self._offsets)]:
+                return mended
+        self.replace_all(self._entries)
+        return [*mended, self.FILE_NAME]
 
     def _note_voters(self, entries: Iterable[Entry]) -> None:
         for command, index, _ in entries:

@@ -73,7 +73,7 @@ class RaftMessages(RaftReconfiguration):
     def receive(self, sender: NodeId, message: RaftMessage) -> None:
         """Processes one message from another controller. Responses wait in `outbox`."""
         kind = message.WhichOneof("message")
-        if kind is None or sender == self._self_id:
+        if kind is None or sender == self._self_id or _is_older_than(self.voters.recovered_index, kind, message):
             return
         node = self._node_of(sender)  # perhaps a new leader, whom this log does not have as a voter yet
         if message.HasField("sender"):
@@ -190,6 +190,8 @@ class RaftMessages(RaftReconfiguration):
             return
         if response.reset:
             self._sent_index = 0  # send the requested entries at once
+            if not response.success:  # it may be back as an old copy, and must not count for entries that it has lost
+                self._SyncObj__raftMatchIndex[node] = min(self._SyncObj__raftMatchIndex[node], next_index - 1)
         if is_learner:
             self._on_learner_response(node, response, next_index)
             return
@@ -265,6 +267,14 @@ class RaftMessages(RaftReconfiguration):
             return  # a commit notice after the entry, which was already acked
         self._answered = (now, node.id, said)
         self.outbox.append((node.id, message))
+
+
+def _is_older_than(recovered_index: int, kind: str, message: RaftMessage) -> bool:
+    """True for a leader or candidate of the quorum that `klamm recover` has replaced. Lost controllers may come back
+    and be a majority of that quorum, but they must never lead this one (rule 43)."""
+    if kind == "request_vote":
+        return 0 <= message.request_vote.last_log_index < recovered_index
+    return kind in ("append_entries", "install_snapshot") and 0 <= getattr(message, kind).commit_index < recovered_index
 
 
 def _append_dict(append: Append) -> dict[str, Any]:

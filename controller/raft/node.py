@@ -93,6 +93,7 @@ class RaftNode:
         random: Random | None = None,
         file_system: DurableFiles | None = None,
         decision_version: int = 0,
+        on_file_mended: Callable[[str], None] = lambda _: None,
     ) -> None:
         """`voters` are those in the configuration. They count until the log has some (voters.py), and show the way to
         the quorum afterwards.
@@ -114,6 +115,7 @@ class RaftNode:
         self._config = config
         self._on_role_change = on_role_change
         self._on_failure = on_failure
+        self._on_file_mended = on_file_mended
         self._random = random or Random()
         self._file_system = file_system
         self._decision_versions = {node_id: decision_version}
@@ -148,7 +150,7 @@ class RaftNode:
             folder.close()
             raise DataFolderError(
                 f"{self._data_folder}: this is the only controller of its quorum, so it cannot copy lost data from "
-                "others; start a new quorum instead"
+                "others; run `klamm recover`, or start a new quorum"
             )
         self._core = self._make_core(folder)
         # Includes the voters: nodes with different voters could form two majorities without a common member.
@@ -212,6 +214,15 @@ class RaftNode:
             self._return.cancel()
         self._close()
         await self._transport.stop()
+
+    def mend_files(self) -> None:
+        """Writes the files of the data folder again that differ from what is in memory, and tells `on_file_mended`."""
+        try:
+            for name in self._core.mend_files() if self._core else ():
+                logger.error("controller_file_mended node=%d file=%s", self._node_id, self._data_folder / name)
+                self._on_file_mended(name)
+        except OSError as error:
+            self._fail(error)
 
     async def propose(self, command: bytes, *, timeout_ms: int) -> bytes:
         """Appends a command and returns the result of `apply`. b"" is a barrier: it returns once everything before it
@@ -401,6 +412,8 @@ class RaftNode:
             self._arm_timer(self._loop, self._core)
             for role, term in self._core.take_role_changes():
                 self._on_role_change(role, term)
+            if self._core is not None and self._core.is_file_check_due:
+                self.mend_files()
         except Exception as error:  # noqa: BLE001 - the outermost frame: whatever broke, this node's state is not to be trusted
             self._fail(error)
 

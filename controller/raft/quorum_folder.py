@@ -43,7 +43,7 @@ from ...cluster.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPER
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
 from .contract import NO_OP, WAY_OUT, DataFolderError
-from .durable_files import DiskFiles, DurableFiles, Lock
+from .durable_files import DiskFiles, DurableFiles, Lock, mend_file, read_or_refuse
 from .journal import Journal
 from .snapshot_store import SnapshotStore
 from .vote_store import VoteStore
@@ -53,7 +53,9 @@ logger = logging.getLogger(__name__)
 
 MARKER: Final = QUORUM_PROPERTIES
 FIRST_USERS: Final = ".first-users"
-_FILES: Final = (MARKER, VoteStore.FILE_NAME, Journal.FILE_NAME, SnapshotStore.FILE_NAME)
+RECOVERED: Final = "recovered.snapshot"
+"""Exists while `klamm recover` writes the folder, and then becomes its snapshot."""
+_FILES: Final = (MARKER, VoteStore.FILE_NAME, Journal.FILE_NAME, SnapshotStore.FILE_NAME, RECOVERED)
 _QUORUM_ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
@@ -97,7 +99,7 @@ def format_new(
     try:
         if first_users or FIRST_USERS in disk.names(data_folder):  # one may be left of an attempt that was interrupted
             disk.replace(data_folder / FIRST_USERS, first_users)
-        _write_marker(disk, data_folder, QuorumProperties(quorum_id, FolderState.NEW, heard=()))
+        write_marker(disk, data_folder, QuorumProperties(quorum_id, FolderState.NEW, heard=()))
     finally:
         lock.release()
 
@@ -125,8 +127,8 @@ def format_joining(
         check_unformatted(data_folder, file_system=disk)
     lock = disk.lock(data_folder)
     try:
-        _set_aside(disk, data_folder, directory_id.hex())
-        _write_marker(
+        set_files_aside(disk, data_folder, directory_id.hex())
+        write_marker(
             disk, data_folder, QuorumProperties(quorum_id, FolderState.JOINING, heard=(), directory_id=directory_id)
         )
         # For Kafka's tools, which look for the directory id there. In version 0 they need nothing else.
@@ -177,8 +179,7 @@ def readmit(
     _check_quorum_id(quorum_id)
     if learner_id <= 0:
         raise ValueError("learner_id must be at least 1")
-    if not _held_files(disk, data_folder):
-        _refuse_others(disk, data_folder)
+    check_is_controllers(disk, data_folder)
     lock = disk.lock(data_folder)
     try:
         held = _held_files(disk, data_folder)
@@ -187,15 +188,15 @@ def readmit(
                 f"{data_folder}: the folder has {', '.join(held)}; a controller that has its files can simply be "
                 "started. If they are damaged, use --set-aside, which moves them to a folder next to it"
             )
-        _set_aside(disk, data_folder, f"{learner_id:016x}")
-        _write_marker(disk, data_folder, QuorumProperties(quorum_id, FolderState.LEARNER, learner_id))
+        set_files_aside(disk, data_folder, f"{learner_id:016x}")
+        write_marker(disk, data_folder, QuorumProperties(quorum_id, FolderState.LEARNER, learner_id))
     finally:
         lock.release()
 
 
 def joins_later(data_folder: Path, *, file_system: DurableFiles | None = None) -> bool:
     """True if the folder was formatted to join a running quorum. :raises DataFolderError: it is damaged"""
-    properties = _read_marker(file_system or DiskFiles(), data_folder)
+    properties = read_marker(file_system or DiskFiles(), data_folder)
     return properties is not None and bool(properties.directory_id)
 
 
@@ -285,6 +286,11 @@ class QuorumFolder:
         state = FolderState.JOINED if directory_id else FolderState.MEMBER
         self._write(replace(self.properties, state=state, learner_id=0, directory_id=directory_id))
 
+    def mend(self) -> list[str]:
+        """Writes the marker, the vote and the journal again where they are damaged. Returns the names of these."""
+        is_mended = mend_file(self._file_system, self._folder / MARKER, _encode_marker(self.properties))
+        return [*([MARKER] if is_mended else []), *self.journal.mend()]
+
     def close(self) -> None:
         """Closes and unlocks the folder."""
         try:
@@ -293,7 +299,7 @@ class QuorumFolder:
             self._lock.release()
 
     def _open_journal(self) -> None:
-        fresh = self._file_system.read(self._folder / Journal.FILE_NAME) is None
+        fresh = Journal.FILE_NAME not in self._file_system.names(self._folder)
         if fresh and self.properties.state not in (FolderState.MEMBER, FolderState.JOINED):
             # quorum-state is written first, so it exists if there is a journal.
             votes = VoteStore.create(self._file_system, self._folder)
@@ -309,7 +315,7 @@ class QuorumFolder:
 
     def _write(self, properties: QuorumProperties) -> None:
         if properties != self.properties:
-            _write_marker(self._file_system, self._folder, properties)
+            write_marker(self._file_system, self._folder, properties)
             self.properties = properties
 
 
@@ -331,7 +337,9 @@ class _Files:
 
 def _look(disk: DurableFiles, folder: Path, node_id: NodeId, voters: Collection[NodeId]) -> QuorumProperties | None:
     """Reads whose folder this is, and changes nothing. Returns None if it has no data."""
-    properties = _read_marker(disk, folder)
+    if RECOVERED in disk.names(folder):
+        raise DataFolderError(f"{folder}: `klamm recover` was interrupted here; run it again")
+    properties = read_marker(disk, folder)
     if properties is not None:
         _check_owner(folder, properties, node_id, tuple(sorted(voters)))
         return properties
@@ -342,6 +350,12 @@ def _look(disk: DurableFiles, folder: Path, node_id: NodeId, voters: Collection[
     return None
 
 
+def check_is_controllers(disk: DurableFiles, folder: Path) -> None:
+    """:raises DataFolderError: the folder has no file of a controller, but anybody else's"""
+    if not _held_files(disk, folder):
+        _refuse_others(disk, folder)
+
+
 def _refuse_others(disk: DurableFiles, folder: Path) -> None:
     other = describe_other_owner(_Files(disk), str(folder))
     if other is not None:
@@ -350,9 +364,12 @@ def _refuse_others(disk: DurableFiles, folder: Path) -> None:
         )
 
 
-def _set_aside(disk: DurableFiles, folder: Path, name: str) -> None:
-    for held in _held_files(disk, folder):
-        disk.move(folder / held, folder / f"set-aside-{name}" / held)
+def set_files_aside(disk: DurableFiles, folder: Path, name: str, *, but: str = "") -> None:
+    """Moves the files of a controller into the subfolder set-aside-`name`."""
+    first_users = [FIRST_USERS] if FIRST_USERS in disk.names(folder) else []  # it may be the damaged one
+    for held in (*first_users, *_held_files(disk, folder)):
+        if held != but:
+            disk.move(folder / held, folder / f"set-aside-{name}" / held)
 
 
 def _held_files(disk: DurableFiles, folder: Path) -> list[str]:
@@ -384,7 +401,12 @@ def _check_owner(folder: Path, properties: QuorumProperties, node_id: NodeId, vo
         )
 
 
-def _write_marker(disk: DurableFiles, folder: Path, properties: QuorumProperties) -> None:
+def write_marker(disk: DurableFiles, folder: Path, properties: QuorumProperties) -> None:
+    """Returns once the marker is on disk."""
+    disk.replace(folder / MARKER, _encode_marker(properties))
+
+
+def _encode_marker(properties: QuorumProperties) -> bytes:
     lines = {
         "version": "1",
         "quorum.id": properties.quorum_id,
@@ -399,12 +421,13 @@ def _write_marker(disk: DurableFiles, folder: Path, properties: QuorumProperties
         lines["directory.id"] = properties.directory_id.hex()
     if properties.follows_log:
         lines["follows.log"] = "true"
-    disk.replace(folder / MARKER, encode_properties(lines))
+    return encode_properties(lines)
 
 
-def _read_marker(disk: DurableFiles, folder: Path) -> QuorumProperties | None:
+def read_marker(disk: DurableFiles, folder: Path) -> QuorumProperties | None:
+    """Returns None if there is none. :raises DataFolderError: it is damaged"""
     path = folder / MARKER
-    data = disk.read(path)
+    data = read_or_refuse(disk, path)
     if data is None:
         return None
     lines = decode_properties(data, path, WAY_OUT)

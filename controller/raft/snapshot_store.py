@@ -2,7 +2,8 @@
 with after them.
 
 This takes the place of pysyncobj's `Serializer` and has the same methods. But it neither forks nor pickles, it has a
-checksum over the whole, and a damaged file stops the node instead of being ignored.
+checksum over the whole, and a damaged file stops the start of the node instead of being ignored. A running node keeps
+its snapshot in memory too, so it never depends on the file, and can write it again (rule 25).
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import Final
 
 from ...cluster.process.file_system import is_out_of_space
 from .contract import WAY_OUT, DataFolderError, Entry
-from .durable_files import DurableFiles
+from .durable_files import DurableFiles, mend_file, read_or_refuse
 
 logger = logging.getLogger(__name__)
 
@@ -137,6 +138,10 @@ class SnapshotStore:
         self._part_bytes = part_bytes
         self._fresh_id: int | None = None  # a new snapshot that was not reported to the library yet
         self._sending: dict[Hashable, tuple[Snapshot, bytes, int]] = {}
+        self.newest: Snapshot | None = None
+        """What was last loaded or stored."""
+        self.is_check_due = False
+        """True from the start of a transmission until `mend`. A node that needs the snapshot is no second copy."""
 
     @property
     def path(self) -> Path:
@@ -145,7 +150,7 @@ class SnapshotStore:
 
     def load(self) -> Snapshot | None:
         """Reads the snapshot; None if none was ever taken. :raises DataFolderError: it is damaged"""
-        data = self._file_system.read(self._path)
+        data = read_or_refuse(self._file_system, self._path)
         if data is None:
             return None
         snapshot = Snapshot.decode(data)
@@ -153,7 +158,13 @@ class SnapshotStore:
             raise DataFolderError(
                 f"{self._path}: the file is corrupt or incomplete (its checksum does not match). {WAY_OUT}"
             )
+        self.newest = snapshot
         return snapshot
+
+    def mend(self) -> bool:
+        """Writes the file again if it is damaged or missing. Returns True if it was."""
+        self.is_check_due = False
+        return self.newest is not None and mend_file(self._file_system, self._path, self.newest.encode())
 
     def require_fit(self, snapshot: Snapshot | None, first_index: int) -> None:
         """:raises DataFolderError: there is a gap between the snapshot and a journal that begins with `first_index`"""
@@ -169,6 +180,7 @@ class SnapshotStore:
     def store(self, snapshot: Snapshot) -> None:
         """Returns once the snapshot is on disk."""
         self._file_system.replace(self._path, snapshot.encode())
+        self.newest = snapshot
         self._sending.clear()
 
     # Called by pysyncobj.
@@ -200,7 +212,7 @@ class SnapshotStore:
         """Returns the next part for this node, whether it is the first, and whether it is the last."""
         sending = self._sending.get(transmissionID)
         if sending is None:
-            snapshot = self.load()
+            snapshot, self.is_check_due = self.newest, True
             if snapshot is None:
                 raise DataFolderError(
                     f"{self._path}: the snapshot is missing, and the journal does not go back to the start. {WAY_OUT}"

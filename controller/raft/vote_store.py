@@ -11,7 +11,7 @@ from pathlib import Path
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
 from .contract import WAY_OUT, DataFolderError
-from .durable_files import DurableFiles
+from .durable_files import DurableFiles, mend_file, read_or_refuse
 
 
 class VoteStore:
@@ -36,7 +36,7 @@ class VoteStore:
     def open(cls, file_system: DurableFiles, folder: Path) -> VoteStore:
         """Reads the file. :raises DataFolderError: it is missing, torn or corrupt"""
         path = folder / cls.FILE_NAME
-        data = file_system.read(path)
+        data = read_or_refuse(file_system, path)
         if data is None:
             raise DataFolderError(
                 f"{path}: the file is missing; without it, this controller could vote twice. {WAY_OUT}"
@@ -50,11 +50,15 @@ class VoteStore:
 
     def store(self, term: int, voted_for: NodeId | None) -> None:
         """Returns once the term and the vote are on disk."""
-        properties = {
-            "version": "1",
-            "term": str(term),
-            "voted.for": "" if voted_for is None else str(voted_for),
-        }
+        properties = _properties(term, voted_for)
         self._file_system.replace(self._path, encode_properties(properties))
         self.term = term
         self.voted_for = voted_for
+
+    def mend(self) -> bool:
+        """Writes the file again if it is damaged or missing. Returns True if it was."""
+        return mend_file(self._file_system, self._path, encode_properties(_properties(self.term, self.voted_for)))
+
+
+def _properties(term: int, voted_for: NodeId | None) -> dict[str, str]:
+    return {"version": "1", "term": str(term), "voted.for": "" if voted_for is None else str(voted_for)}

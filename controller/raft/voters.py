@@ -50,6 +50,7 @@ class VoterSet:
 
     voters: Mapping[NodeId, Voter]
     request_id: bytes = b""  # of the request that led to it
+    recovered_index: int = 0  # `klamm recover` began the log there; shorter logs are of the quorum that it replaced
 
     @classmethod
     def of(cls, voters: Iterable[Voter], request_id: bytes = b"") -> VoterSet:
@@ -65,11 +66,12 @@ class VoterSet:
         voters = cls.of(map(Voter.from_message, message.voters), message.request_id)
         if not voters.voters or len(voters.voters) != len(message.voters):
             raise ValueError(f"{len(message.voters)} voters with {len(voters.voters)} ids")
-        return voters
+        return replace(voters, recovered_index=message.recovered_index)
 
     def encode(self) -> bytes:
         voters = [voter.to_message() for voter in self.voters.values()]
-        return raft_pb2.VoterSet(voters=voters, request_id=self.request_id).SerializeToString(deterministic=True)
+        message = raft_pb2.VoterSet(voters=voters, request_id=self.request_id, recovered_index=self.recovered_index)
+        return message.SerializeToString(deterministic=True)
 
     def has(self, node_id: NodeId, directory_id: bytes) -> bool:
         """True if this controller votes, with this disk."""
@@ -84,7 +86,7 @@ class VoterSet:
             else voter
             for node_id, voter in self.voters.items()
         }
-        return VoterSet(moved, self.request_id)
+        return replace(self, voters=moved)
 
 
 def places(voters: Iterable[Voter], *, joined: bool) -> dict[NodeId, tuple[str, int]]:
@@ -165,7 +167,8 @@ class VoterChange:
     def apply(self, voters: VoterSet) -> VoterSet:
         """The voters after the change."""
         others = [each for each in voters.voters.values() if each.node_id != self.voter.node_id]
-        return VoterSet.of(others if self.removes else (*others, self.voter), self.request_id)
+        changed = VoterSet.of(others if self.removes else (*others, self.voter), self.request_id)
+        return replace(changed, recovered_index=voters.recovered_index)
 
 
 def is_majority(some: Collection[NodeId], voters: Collection[NodeId]) -> bool:

@@ -31,6 +31,7 @@ COMMANDS: Final = (
     LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),
     LazyCommand("backup", "archive:backup", "Copy the content of a cluster into a directory."),
     LazyCommand("restore", "archive:restore", "Bring the content of a backup into a cluster."),
+    LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
     LazyCommand("topics", "topics:commands", "Create, list, describe, alter and delete topics."),
     LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),

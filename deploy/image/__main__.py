@@ -5,6 +5,7 @@
     config          print the configuration file
     join            prepare the volume of a controller that is added to a running cluster; then start the container
     readmit         let a controller that lost its data join its quorum again; then start the container
+    recover ...     `klamm recover` with the settings and the volume of this container
 
 environment.py explains the variables. When the node is ready, it also prints the lines for which the containers of
 `testcontainers` wait.
@@ -69,8 +70,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from ...controller import format as controller_format  # it imports gRPC, for which a node first sets variables
 
         return controller_format.main([command, "--config", str(file), *given])
+    if command == "recover":
+        from ..node import recover  # it imports gRPC, too
+
+        return recover.main(["--config", str(file), *given])
     if command:
-        print(f"unknown command {command!r}: use config, join, readmit or NAME=VALUE", file=sys.stderr)
+        print(f"unknown command {command!r}: use config, join, readmit, recover or NAME=VALUE", file=sys.stderr)
         return NEEDS_A_HUMAN
     return _run(settings, file, environment)
 

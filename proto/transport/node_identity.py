@@ -123,6 +123,11 @@ def _broker_id(message: Any) -> int | None:
     return broker_id
 
 
+def _witness(request: Any) -> int | None:
+    """What a broker says that it has seen can stop the controllers (rule 43)."""
+    return _broker_id(request) if request.HasField("seen") else None
+
+
 def _sender_id(message: Any) -> int | None:
     sender_id: int = message.sender_id
     return sender_id
@@ -146,7 +151,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "/klamm.v1.Controller/BrokerSession": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/ReportStall": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/FollowMetadata": Rule(_BROKER, _broker_id),
-    "/klamm.v1.Controller/DescribeQuorum": Rule(_ANY_NODE),
+    "/klamm.v1.Controller/DescribeQuorum": Rule(_ANY_NODE, _witness),
     "/klamm.v1.Raft/Exchange": Rule(_CONTROLLER, _sender_id),
     HEALTH_CHECK: Rule(_ANYBODY),
     "/grpc.health.v1.Health/Watch": Rule(_ANY_NODE),

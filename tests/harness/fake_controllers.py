@@ -198,6 +198,7 @@ class FakeController(ControllerServicer):
             active_controller_id=-1 if self.quorum.active_id is None else self.quorum.active_id,
             controller_epoch=self.quorum.epoch,
             cluster_id=self.quorum.cluster_id,
+            metadata_end_offset=len(self.quorum.records),
             ready=True,
             nodes=[
                 QuorumNode(controller_id=node.node_id, host="127.0.0.1", port=node.port) for node in self.quorum.nodes

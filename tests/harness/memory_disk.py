@@ -11,7 +11,6 @@ from pathlib import Path
 from random import Random
 
 from harness.bad_sectors import BadSectors
-from klamm.controller.raft.contract import WAY_OUT, DataFolderError
 from klamm.controller.raft.durable_files import JournalFile, Lock
 
 SECTOR = 512
@@ -129,10 +128,7 @@ class MemoryDisk:
         file = self._files.get(path)
         if file is None:
             return None
-        try:
-            file.bad.check(0, len(file.current), path)
-        except OSError as error:  # as `DiskFiles` does
-            raise DataFolderError(f"{path}: the disk cannot read the file ({error.strerror}). {WAY_OUT}") from error
+        file.bad.check(0, len(file.current), path)
         return bytes(file.current)
 
     def replace(self, path: Path, data: bytes) -> None:

@@ -52,7 +52,8 @@ class FolderClaim:
         if own is not None and own != cluster_id:
             raise LogDirectoryError(
                 f"{self.folder} has data of another cluster ({own}, not {cluster_id}); set log.dirs to another "
-                "directory, or controller.quorum.bootstrap.servers to the controllers of the right cluster"
+                "directory, or controller.quorum.bootstrap.servers to the controllers of the right cluster. If these "
+                "have lost their data and were formatted again, run `klamm recover`"
             )
 
     def take(self) -> None:

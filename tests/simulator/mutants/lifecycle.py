@@ -39,7 +39,7 @@ MUTANTS: Final = (
             rewrite(
                 BrokerServer,
                 "_join_cluster",
-                ("if not await self._metadata.wait_for(registered, METADATA_TIMEOUT_MS):", "if False:"),
+                ("while not await self._metadata.wait_for(registered, METADATA_TIMEOUT_MS):", "if False:"),
             ),
         ),
         prefer=("kills",),

@@ -1,0 +1,82 @@
+"""Reads which logs a data folder has, and their highest leader epochs and producer ids, for `klamm recover`.
+
+It takes no lock and changes nothing, so the broker may be running. Whatever cannot be read is skipped: the recovery
+adds a wide margin to these numbers, and the controllers compare the logs themselves later.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from ....cluster.process.file_system import FileSystem, read_file
+from ....proto.errors import KafkaError
+from ....proto.identifiers import NONE_ID, Offset
+from ....proto.records.batch import HEADER_SIZE, RecordBatchHeader, parse_header
+from ....proto.recovery_pb2 import LogSurvey
+from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
+from ..errors import CorruptFileError
+from ..producer_snapshots import SNAPSHOT_SUFFIX
+from ..producer_state import ProducerStates
+from ..segments.segment import LOG_SUFFIX
+from .names import is_partition_folder
+
+_NUMBERED: Final = re.compile(r"(\d{20})(\.\w+)")
+_UNREADABLE: Final = (OSError, CorruptFileError, KafkaError)
+
+
+def survey_logs(file_system: FileSystem, folder: str) -> Iterator[LogSurvey]:
+    """Yields the logs that have a topic id. :raises OSError: the folder cannot be listed."""
+    for name in sorted(file_system.list_folder(folder)):
+        directory, (topic, _, number) = f"{folder}/{name}", name.rpartition("-")
+        if not is_partition_folder(name) or not file_system.is_folder(directory) or int(number) >= 2**31:
+            continue
+        try:
+            topic_id, files = read_topic_id(file_system, directory), sorted(file_system.list_folder(directory))
+        except (FileNotFoundError, CorruptFileError):
+            continue
+        if topic_id is not None:
+            epochs, producer_ids = _numbers(file_system, directory, files)
+            yield LogSurvey(
+                topic=topic,
+                topic_id=topic_id.bytes,
+                partition=int(number),
+                first_leader_epoch=min(epochs, default=NONE_ID),
+                last_leader_epoch=max(epochs, default=NONE_ID),
+                last_producer_id=max(producer_ids, default=NONE_ID),
+            )
+
+
+def _numbers(file_system: FileSystem, directory: str, files: list[str]) -> tuple[set[int], set[int]]:
+    """The leader epochs and producer ids in the small files, and in the last segment that has batches."""
+    epochs: set[int] = set()
+    producer_ids: set[int] = set()
+    with suppress(*_UNREADABLE):
+        epochs.update(each.epoch for each in read_epochs(file_system, f"{directory}/{LEADER_EPOCH_CHECKPOINT}") or ())
+    has_snapshot = has_batches = False
+    for found in filter(None, map(_NUMBERED.fullmatch, reversed(files))):
+        path = f"{directory}/{found[0]}"
+        with suppress(*_UNREADABLE):
+            if found[2] == SNAPSHOT_SUFFIX and not has_snapshot:
+                producer_ids.update(ProducerStates.decode(read_file(file_system, path), Offset(int(found[1]))))
+                has_snapshot = True
+            elif found[2] == LOG_SUFFIX and not has_batches:
+                for header in _headers(file_system, path):
+                    epochs.add(header.partition_leader_epoch)
+                    producer_ids.add(header.producer_id)
+                    has_batches = True
+    return {epoch for epoch in epochs if 0 <= epoch < 2**31}, producer_ids
+
+
+def _headers(file_system: FileSystem, path: str) -> Iterator[RecordBatchHeader]:
+    descriptor = file_system.open(path, read_only=True)
+    try:
+        position = 0
+        while len(data := file_system.pread(descriptor, HEADER_SIZE, position)) == HEADER_SIZE:
+            header = parse_header(data)
+            yield header
+            position += max(header.size_bytes, HEADER_SIZE)
+    finally:
+        file_system.close(descriptor)

@@ -1,0 +1,152 @@
+"""What a broker keeps of the metadata in its data folder, so that the controllers are not the only ones who know.
+
+    .klamm_position   how far it has seen the metadata log. It refuses controllers that have less (rule 43)
+    .klamm_metadata   a copy of the metadata, a little older. Only `klamm recover` reads the records in it
+
+The position is written before the broker acts on an image. It is not synced, like the records that the broker appends
+then. The copy is synced, and has its own position, which counts if the other file is lost. Both have a checksum, and a
+damaged one counts as missing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import struct
+import zlib
+from typing import Final, TypeVar
+
+from google.protobuf.message import DecodeError
+
+from ...cluster.image import MetadataImage
+from ...cluster.process.file_system import FileSystem, overwrite_small_file, read_file, write_file_atomically
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.metadata_pb2 import MetadataPosition
+from ...proto.recovery_pb2 import MetadataCopy
+from ...proto.transport.cancellation import end_tasks
+from ...proto.transport.shielding import shielded
+
+logger = logging.getLogger(__name__)
+
+POSITION_FILE: Final = ".klamm_position"
+COPY_FILE: Final = ".klamm_metadata"
+COPY_PAUSE_S: Final = 1.0
+"""Between two copies, for each `_PARTITIONS_PER_PAUSE` partitions: making one takes about 10 ms for them."""
+_PARTITIONS_PER_PAUSE: Final = 1_000
+_POSITION_BYTES: Final = 128
+"""Always the same size, so that one write replaces it."""
+_HEAD: Final = struct.Struct("<II")  # length, CRC-32
+
+Stored = TypeVar("Stored", MetadataPosition, MetadataCopy)
+
+
+class MetadataStore:
+    """Writes both files. Lives on one event loop. A write that fails is logged, and the broker goes on."""
+
+    def __init__(self, file_system: FileSystem, folder: str) -> None:
+        self._file_system = file_system
+        self._folder = folder
+        self._image = MetadataImage.empty()
+        self._position = MetadataPosition()
+        self._is_due = asyncio.Event()
+        self._is_failing = False
+        self._writing: asyncio.Future[OSError | None] | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def note(self, image: MetadataImage, position: MetadataPosition) -> None:
+        """Call this before the broker acts on an image."""
+        before = self._image
+        settings_offset = self._position.settings_offset if _has_same_settings(before, image) else image.end_offset
+        self._image, self._position = image, MetadataPosition(settings_offset=settings_offset)
+        self._position.MergeFrom(position)
+        path, data = f"{self._folder}/{POSITION_FILE}", _encode(self._position).ljust(_POSITION_BYTES, b"\0")
+        try:
+            if not overwrite_small_file(self._file_system, path, data):
+                write_file_atomically(self._file_system, path, data, sync=False)
+        except OSError as error:
+            self._failed(POSITION_FILE, error)
+        self._is_due.set()
+        if self._task is None:
+            self._task = asyncio.create_task(self._keep_copying(), name="metadata-copy")
+
+    async def close(self) -> None:
+        """Brings the copy up to date, and writes nothing afterwards."""
+        if self._task is not None:
+            await end_tasks(self._task)
+            if self._writing is not None:
+                await self._writing  # the next copy uses the same temporary file
+            if self._is_due.is_set():
+                await self._copy()
+
+    async def _keep_copying(self) -> None:
+        while True:
+            await self._is_due.wait()
+            await self._copy()
+            await asyncio.sleep(COPY_PAUSE_S * (1 + self._image.partition_count // _PARTITIONS_PER_PAUSE))
+
+    async def _copy(self) -> None:
+        image, copy, time_slice = self._image, MetadataCopy(position=self._position), TimeSlice()
+        for record in image.to_records():
+            copy.records.append(record)
+            await time_slice.pause()
+        self._writing = asyncio.ensure_future(asyncio.to_thread(self._write_copy, _encode(copy)))
+        failure = await shielded(self._writing)
+        if failure is not None:
+            self._failed(COPY_FILE, failure)
+        elif image is self._image:
+            self._is_failing = False
+            self._is_due.clear()
+
+    def _write_copy(self, data: bytes) -> OSError | None:
+        try:
+            write_file_atomically(self._file_system, f"{self._folder}/{COPY_FILE}", data)
+            self._file_system.sync_folder(self._folder)
+        except OSError as error:
+            return error
+        return None
+
+    def _failed(self, name: str, error: OSError) -> None:
+        if not self._is_failing:
+            logger.warning("metadata_not_stored path=%s/%s error=%s", self._folder, name, error)
+        self._is_failing = True
+
+
+def read_position(file_system: FileSystem, folder: str) -> MetadataPosition | None:
+    """How far the broker of this folder has seen the metadata; None if neither file can tell."""
+    copy = read_copy(file_system, folder)
+    found = (_read(file_system, f"{folder}/{POSITION_FILE}", MetadataPosition), copy and copy.position)
+    return max(filter(None, found), key=lambda position: position.end_offset, default=None)
+
+
+def read_copy(file_system: FileSystem, folder: str) -> MetadataCopy | None:
+    """The copy of the metadata in this folder; None if it is missing or damaged."""
+    return _read(file_system, f"{folder}/{COPY_FILE}", MetadataCopy)
+
+
+def _has_same_settings(before: MetadataImage, after: MetadataImage) -> bool:
+    return (
+        before.configs is after.configs
+        and before.access_rules is after.access_rules
+        and before.scram_credentials is after.scram_credentials
+    )
+
+
+def _encode(message: MetadataPosition | MetadataCopy) -> bytes:
+    body = message.SerializeToString()
+    return _HEAD.pack(len(body), zlib.crc32(body)) + body
+
+
+def _read(file_system: FileSystem, path: str, kind: type[Stored]) -> Stored | None:
+    try:
+        data = read_file(file_system, path)
+        length, crc = _HEAD.unpack_from(data)
+        body = data[_HEAD.size : _HEAD.size + length]
+        if body and zlib.crc32(body) == crc:
+            return kind.FromString(body)
+        reason = "its checksum does not match"
+    except FileNotFoundError:
+        return None
+    except (OSError, struct.error, DecodeError) as error:
+        reason = str(error)
+    logger.warning("stored_metadata_damaged path=%s error=%s", path, reason)
+    return None

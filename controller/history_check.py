@@ -1,0 +1,118 @@
+"""Finds out that the controllers are behind a broker, and stops their decisions then (rule 43).
+
+Each broker says how far it has seen the metadata when it looks for the active controller. All of that was committed. So
+if this controller has other records there, its quorum has lost some. If its log is only shorter, it may be a follower,
+or a leader that was replaced: the quorum is behind only if this controller can still commit an entry afterwards.
+
+The verdict lasts until the process ends. Otherwise a broker that was away, and has seen less, could be elected while
+the others are stopped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from ..cluster.image import MetadataImage
+from ..cluster.problems import Problems
+from ..cluster.recovery import DENY_EVERYTHING, Recovery
+from ..proto.identifiers import NONE_ID
+from ..proto.metadata_pb2 import MetadataPosition
+from ..proto.problems_pb2 import ProblemKind
+from .decisions.state import ControllerState
+
+logger = logging.getLogger(__name__)
+
+BEHIND: Final = (
+    "The controllers lack metadata that this broker has seen: they were started from an old copy of their folders, or "
+    "have lost data. They decide nothing now, and the brokers keep their records. Stop the controllers, and run "
+    '`klamm recover` (see "Lost controllers" in docs/operations.md).'
+)
+SETTINGS_LOST: Final = (
+    "The settings of this topic may have been lost with the controllers, so it deletes and compacts nothing. Set "
+    "cleanup.policy, retention.ms and retention.bytes again with `klamm topics alter`, and check its other settings."
+)
+ACCESS_CLOSED: Final = (
+    "ACLs and users may have been lost with the controllers, so only super users may do anything. Check `klamm acls "
+    "list` and `klamm users list`, and then remove the entries that deny everything to User:*."
+)
+
+
+class HistoryCheck:
+    """Lives on one event loop."""
+
+    def __init__(
+        self,
+        state: Callable[[], ControllerState],
+        problems: Problems,
+        commit_barrier: Callable[[], Awaitable[bool]],
+        on_behind: Callable[[], None],
+    ) -> None:
+        """`commit_barrier` returns True if this controller leads, and has applied all that was committed before."""
+        self._state = state
+        self._problems = problems
+        self._commit_barrier = commit_barrier
+        self._on_behind = on_behind
+        self._confirming: asyncio.Task[None] | None = None
+        self.is_behind = False
+
+    def has_seen(self, broker_id: int, position: MetadataPosition) -> bool:
+        """True if this controller has all metadata that the broker has seen, or if the broker is of another cluster."""
+        state = self._state()
+        end_offset = state.image.end_offset
+        if position.cluster_id != state.image.cluster_id or state.history.contains(position, end_offset):
+            return True
+        if state.history.contradicts(position, end_offset):
+            self._conclude(broker_id, position)
+        elif not self.is_behind and (self._confirming is None or self._confirming.done()):
+            self._confirming = asyncio.create_task(self._confirm(broker_id, position), name="confirm-behind")
+        return False
+
+    async def stop(self) -> None:
+        if self._confirming is not None:
+            self._confirming.cancel()
+            await asyncio.wait({self._confirming})
+
+    async def _confirm(self, broker_id: int, position: MetadataPosition) -> None:
+        if await self._commit_barrier():
+            state = self._state()
+            if not state.history.contains(position, state.image.end_offset):
+                self._conclude(broker_id, position)
+
+    def _conclude(self, broker_id: int, position: MetadataPosition) -> None:
+        if self.is_behind:
+            return
+        self.is_behind = True
+        logger.error(
+            "controllers_behind broker=%d seen_offset=%d seen_epoch=%d end_offset=%d action=%s",
+            broker_id,
+            position.end_offset,
+            position.controller_epoch,
+            self._state().image.end_offset,
+            BEHIND,
+        )
+        self._problems.report("", NONE_ID, ProblemKind.CONTROLLERS_BEHIND, BEHIND, broker_id=broker_id)
+        self._on_behind()
+
+
+class RecoveryNotices:
+    """Reports what `klamm recover` has left for the operator to do, until it is done."""
+
+    def __init__(self, problems: Problems) -> None:
+        self._problems = problems
+        self._reported = Recovery()
+
+    def image_changed(self, image: MetadataImage) -> None:
+        recovery, reported = image.recovery, self._reported
+        if recovery is not reported:
+            for topic in reported.unset_topics - recovery.unset_topics:
+                self._problems.clear(topic, NONE_ID, ProblemKind.SETTINGS_LOST)
+            for topic in sorted(recovery.unset_topics - reported.unset_topics):
+                self._problems.report(topic, NONE_ID, ProblemKind.SETTINGS_LOST, SETTINGS_LOST)
+            self._reported = recovery
+        if recovery.closed_access and any(entry in image.access_rules.entries for entry in DENY_EVERYTHING):
+            self._problems.report("", NONE_ID, ProblemKind.ACCESS_CLOSED, ACCESS_CLOSED)
+        else:
+            self._problems.clear("", NONE_ID, ProblemKind.ACCESS_CLOSED)

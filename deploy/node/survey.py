@@ -1,0 +1,121 @@
+"""Finds the data folders that configuration files name, and reads them for `klamm recover`.
+
+A *report* is what was read on one machine, as text that can be copied to another.
+"""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from ...broker.config import BrokerConfig
+from ...broker.groups.offsets_topic import offsets_topic_config
+from ...broker.log.errors import LogDirectoryError
+from ...broker.log.folder.meta_properties import read_meta_properties
+from ...broker.log.folder.survey import survey_logs
+from ...broker.membership.metadata_store import read_copy, read_position
+from ...broker.transactions.coordinator import transactions_topic_config
+from ...cluster.process.file_system import FileSystem
+from ...controller.config import CONTROLLER_DEFINITION, METADATA_LOG_DIR, ControllerConfig, read_properties
+from ...controller.raft.contract import DataFolderError
+from ...controller.raft.durable_files import DurableFiles
+from ...controller.raft.quorum_folder import new_directory_id, read_marker
+from ...controller.raft.voters import Voter
+from ...controller.recovery.folders import ControllerFolder
+from ...controller.recovery.plan import RecoveryError
+from ...proto.recovery_pb2 import BrokerSurvey, InternalTopic, Survey
+from .config import CombinedConfig
+
+REPORT_BYTES_MAX: Final = 1 << 30
+_REPORT_BEGIN: Final = "-----BEGIN KLAMM RECOVERY REPORT-----"
+_REPORT_END: Final = "-----END KLAMM RECOVERY REPORT-----"
+
+
+def load_roles(path: Path) -> tuple[BrokerConfig | None, ControllerConfig | None]:
+    """Reads the file of a broker, a controller or a combined node. :raises KafkaConfigurationError: it is not valid"""
+    properties = read_properties(path)
+    roles = {role.strip() for role in properties.get("process.roles", "").split(",") if role.strip()}
+    is_controller = "controller" in roles if roles else METADATA_LOG_DIR.name in properties
+    is_broker = (
+        "broker" in roles if roles else not is_controller or not all(map(CONTROLLER_DEFINITION.knows, properties))
+    )
+    if is_broker and is_controller:
+        both = CombinedConfig.load(path)
+        return both.broker, both.controller
+    return (BrokerConfig.load(path), None) if is_broker else (None, ControllerConfig.load(path))
+
+
+def survey_brokers(config: BrokerConfig, file_system: FileSystem) -> Iterator[BrokerSurvey]:
+    """Yields the folders of a broker and of its workers, if they have data.
+
+    :raises LogDirectoryError: one is damaged, or another broker's
+    """
+    internal = (offsets_topic_config(config.groups), transactions_topic_config(config.transactions))
+    for each in (config, *map(config.of_worker, config.worker_ids)):
+        folder = str(each.log_dir)
+        properties = read_meta_properties(file_system, folder)
+        if properties is None or properties.cluster_id is None:
+            continue
+        if properties.node_id != each.node_id:
+            raise LogDirectoryError(f"{folder} has the data of broker {properties.node_id}, not of {each.node_id}")
+        # In this order: a broker that runs has noted a position before it creates the logs for it.
+        copy, logs = read_copy(file_system, folder), list(survey_logs(file_system, folder))
+        position = read_position(file_system, folder)
+        is_own = position is not None and position.cluster_id == properties.cluster_id
+        yield BrokerSurvey(
+            broker_id=each.node_id,
+            worker_of=each.worker_of,
+            cluster_id=properties.cluster_id,
+            log_dir_id=properties.directory_id.bytes,
+            position=position if is_own else None,
+            copy=copy if is_own else None,
+            logs=logs,
+            internal_topics=[
+                InternalTopic(name=topic.name, partition_count=topic.partition_count, configs=topic.configs)
+                for topic in internal
+            ],
+            checks_acls=config.authorization.enabled,
+        )
+
+
+def controller_folder(config: ControllerConfig, disk: DurableFiles) -> ControllerFolder:
+    """The folder of a controller. It stays one of the first voters, or one that has joined later."""
+    path, address = config.metadata_log_dir, config.voters.get(config.node_id, config.listen)
+    try:
+        marker = read_marker(disk, path)
+    except DataFolderError:
+        marker = None
+    has_joined = config.node_id not in config.voters or (marker is not None and bool(marker.directory_id))
+    if has_joined:
+        own = config.listen if len(config.voters) == 1 else address
+        directory_id = (marker.directory_id if marker else b"") or new_directory_id()
+        return ControllerFolder(disk, path, config.quorum_id, Voter(config.node_id, directory_id, *own), ())
+    first_voters = marker.voters if marker is not None and marker.follows_log else tuple(sorted(config.voters))
+    return ControllerFolder(disk, path, config.quorum_id, Voter(config.node_id, b"", *address), first_voters)
+
+
+def encode_report(survey: Survey) -> str:
+    """Returns the text of a report. It has the keys that are derived from the users' passwords."""
+    return f"{_REPORT_BEGIN}\n{base64.encodebytes(zlib.compress(survey.SerializeToString())).decode()}{_REPORT_END}\n"
+
+
+def read_report(path: Path) -> Survey:
+    """Reads one report or several, and ignores other lines. :raises RecoveryError: one is damaged, or there is none"""
+    with path.open("rb") as file:
+        text = file.read(REPORT_BYTES_MAX).decode(errors="replace")
+    survey, parts = Survey(), text.split(_REPORT_BEGIN)[1:] or [""]
+    try:
+        for part in parts:
+            decompressor, packed = zlib.decompressobj(), base64.b64decode(part.partition(_REPORT_END)[0])
+            survey.MergeFromString(decompressor.decompress(packed, REPORT_BYTES_MAX // len(parts)))
+            if not decompressor.eof:  # its checksum is at the end
+                raise ValueError("it is cut off")
+    except (ValueError, zlib.error, DecodeError):
+        message = f"{path} is no report, or is damaged; create it again with `klamm recover --save-report`"
+        raise RecoveryError(message) from None
+    return survey

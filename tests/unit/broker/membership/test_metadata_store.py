@@ -1,0 +1,55 @@
+"""The position and the copy of the metadata in a broker's folder."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from harness.fake_file_system import FakeFileSystem
+from harness.metadata_cluster import cluster_of
+from harness.threads_in_line import threads_in_line
+from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.membership.metadata_store import COPY_FILE, POSITION_FILE, MetadataStore, read_copy, read_position
+from klamm.cluster.history import position_of
+from klamm.cluster.image import MetadataImage
+
+
+def _stored() -> tuple[FakeFileSystem, MetadataImage]:
+    disk, cluster = FakeFileSystem(), cluster_of(1, 2, 3)
+    disk.make_folder("/data")
+
+    async def main(_: VirtualLoop) -> None:
+        store = MetadataStore(disk, "/data")
+        cluster.create_topic("orders")
+        cluster.configure("orders", retention_ms="5")
+        settings_offset = cluster.image.end_offset
+        store.note(cluster.image, position_of(cluster.image, 7))
+        await asyncio.sleep(0.1)
+        cluster.fence(3)
+        store.note(cluster.image, position_of(cluster.image, 7))
+        position, copy = read_position(disk, "/data"), read_copy(disk, "/data")
+        assert position is not None and copy is not None
+        assert (position.end_offset, position.settings_offset) == (cluster.image.end_offset, settings_offset)
+        assert copy.position.end_offset == settings_offset
+        await store.close()
+
+    with threads_in_line():
+        run_virtual(main)
+    return disk, cluster.image
+
+
+def test_rule_43_the_position_is_written_at_once_and_the_copy_by_the_stop() -> None:
+    disk, image = _stored()
+    copy = read_copy(disk, "/data")
+    assert copy is not None and MetadataImage.empty().replay(copy.records, copy.position.end_offset) == image
+
+
+@pytest.mark.parametrize("name", [POSITION_FILE, COPY_FILE])
+def test_rule_43_a_damaged_file_never_gives_a_wrong_position(name: str) -> None:
+    disk, _ = _stored()
+    path, right = f"/data/{name}", read_position(disk, "/data")
+    whole = disk.contents()[path]
+    for at in range(64):
+        for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :]):
+            disk.overwrite(path, damaged)
+            assert read_position(disk, "/data") == right
