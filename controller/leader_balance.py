@@ -31,6 +31,9 @@ logger = logging.getLogger(__name__)
 ELECTIONS_MAX: Final = 1_000
 """The maximum per check, as in Kafka. The next check does the rest."""
 
+Replicas = AbstractSet[tuple[str, int, int]]
+"""Topic, partition and broker."""
+
 
 class Balancer(Protocol):
     """What this needs of `ActiveController`."""
@@ -45,12 +48,15 @@ class Balancer(Protocol):
 
 
 def imbalanced(
-    image: MetadataImage, limit: int = ELECTIONS_MAX, full: AbstractSet[int] = frozenset()
+    image: MetadataImage,
+    limit: int = ELECTIONS_MAX,
+    full: AbstractSet[int] = frozenset(),
+    damaged: Replicas = frozenset(),
 ) -> list[TopicPartition]:
     """Returns up to `limit` partitions that their preferred leader could lead but does not. Pure.
 
     Brokers in `full` get no leadership back, because their disks are full or other brokers cannot reach them.
-    Nor do those in maintenance.
+    Nor do those in maintenance, or `damaged` replicas, which would only hand it over again (rule 39).
     """
     found = (
         TopicPartition(topic.name, partition.partition)
@@ -60,13 +66,16 @@ def imbalanced(
         and image.is_active(partition.preferred_leader)
         and not image.brokers[partition.preferred_leader].in_maintenance
         and partition.preferred_leader not in full
+        and (topic.name, partition.partition, partition.preferred_leader) not in damaged
     )
     return list(islice(found, limit))
 
 
-async def balance_once(controller: Balancer, full: AbstractSet[int] = frozenset()) -> int:
+async def balance_once(
+    controller: Balancer, full: AbstractSet[int] = frozenset(), damaged: Replicas = frozenset()
+) -> int:
     """Proposes one election for all such partitions, and returns their number."""
-    wanted = imbalanced(controller.image, full=full) if controller.is_active else []
+    wanted = imbalanced(controller.image, full=full, damaged=damaged) if controller.is_active else []
     if not wanted:
         return 0
     election = ElectLeadersCommand(
@@ -79,9 +88,12 @@ async def balance_once(controller: Balancer, full: AbstractSet[int] = frozenset(
 
 
 async def keep_balanced(
-    controller: Balancer, interval_s: float, full_brokers: Callable[[], AbstractSet[int]] = frozenset
+    controller: Balancer,
+    interval_s: float,
+    full_brokers: Callable[[], AbstractSet[int]] = frozenset,
+    damaged: Callable[[], Replicas] = frozenset,
 ) -> None:
     """Checks every `interval_s` seconds, forever. Only the active controller acts."""
     while True:
         await asyncio.sleep(interval_s)
-        await balance_once(controller, full_brokers())
+        await balance_once(controller, full_brokers(), damaged())

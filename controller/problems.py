@@ -29,6 +29,16 @@ def forget_removed(own: Problems, image: MetadataImage) -> None:
     own.clear_where(is_removed)
 
 
+def damaged_replicas(brokers: Mapping[BrokerId, ProblemReport]) -> set[tuple[str, int, int]]:
+    """Topic, partition and broker of the replicas that wait for a repair."""
+    return {
+        (problem.topic, problem.partition, broker_id)
+        for broker_id, sent in brokers.items()
+        for problem in sent.problems
+        if problem.kind in (ProblemKind.DAMAGED, ProblemKind.UNREPAIRABLE)
+    }
+
+
 def cluster_report(own: Problems, brokers: Mapping[BrokerId, ProblemReport], image: MetadataImage) -> ProblemReport:
     """The problems of the whole cluster (rule 44). `brokers` has the last report of each broker with a session."""
     forget_removed(own, image)

@@ -36,6 +36,7 @@ from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
+from .problems import damaged_replicas
 from .quorum_search import find_quorum
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -231,6 +232,7 @@ class ControllerServer:
                 self._controller,
                 self._config.leader_imbalance_check_s,
                 lambda: self._sessions.full_brokers | self._recovery.unreachable_brokers,
+                lambda: damaged_replicas(self._sessions.problems()),
             )
             self._keep_running(balance, "leader-balance")
         if self._with_broker:

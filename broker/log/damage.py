@@ -93,7 +93,7 @@ class LogDamage:
             return ()
         start = self._bounds()[0]
         ranges = (each for segment in self._segments for each in segment.damage)
-        return tuple(each for each in ranges if each.end_offset > max(each.first_offset, start))
+        return tuple(each for each in ranges if _is_visible(each, start))
 
     @property
     def differing(self) -> list[Segment]:
@@ -184,10 +184,11 @@ class LogDamage:
 
     def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
         """Sets the ranges of a segment."""
-        known = self.ranges
+        known, start = set(segment.damage), self._bounds()[0]
         segment.damage = tuple(ranges)
         self.any = self.any or bool(segment.damage)
-        new = [each for each in self.ranges if not any(_covers(old, each) for old in known)]
+        changed = (each for each in segment.damage if each not in known and _is_visible(each, start))
+        new = [each for each in changed if not any(_covers(old, each) for old in known)]
         for each in new:
             logger.error(
                 "log_damaged partition=%s path=%s first_offset=%d end_offset=%d position=%d reason=%s",
@@ -231,8 +232,6 @@ class LogDamage:
 
         :raises OSError: the disk failed.
         """
-        if not self.any:
-            return
         segment = self._segments.active
         segment.damage = tuple(replace(each, end_offset=min(each.end_offset, end_offset)) for each in segment.damage)
         if any(each.end_offset > snapshot_offset for each in self.ranges):
@@ -286,6 +285,9 @@ class LogDamage:
 
     def save(self) -> None:
         """Writes or removes the file, if it has changed. Blocks. :raises OSError: the disk failed."""
+        self.any = self.any and (
+            self.lacks_state or bool(self.differing) or any(each.damage for each in self._segments)
+        )
         data = b""
         if self.ranges or self.lacks_state:
             producers = _NONE if self.producers_unknown_from is None else self.producers_unknown_from
@@ -312,6 +314,10 @@ class LogDamage:
             self.save()
         except OSError as error:
             logger.warning("damage_file_not_written path=%s error=%s", self._path, error)
+
+
+def _is_visible(damaged: DamagedRange, log_start_offset: int) -> bool:
+    return damaged.end_offset > max(damaged.first_offset, log_start_offset)
 
 
 def _covers(one: DamagedRange, other: DamagedRange) -> bool:

@@ -80,6 +80,11 @@ class BrokerMetrics:
             "Bytes that this broker has fetched from other replicas in place of damaged ones.",
             self._partitions.problems.event_bytes[ProblemKind.REPAIRED],
         )
+        yield counter(
+            "klamm_scrubbed_bytes_total",
+            "Bytes of its logs that this broker has checked in the background.",
+            self._log_manager.scrubber.checked_bytes,
+        )
         yield gauge(
             "kafka_server_socket_server_metrics_connection_count",
             "Connections of Kafka clients.",

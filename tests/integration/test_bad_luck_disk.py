@@ -1,5 +1,5 @@
 """Full disks and flipped bits: no record is acked that the log does not hold, no damaged record is served, and the
-other replicas take over.
+other replicas take over or repair it.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from harness.klamm_command import run_klamm
 from harness.raw_client import NOW_MS, node_log, raw_broker, served_offsets
 from harness.record_batches import record_batch
 from integration.acked_records import AckedRecords, wait_for_isr
-from klamm.client import Admin, NewTopic
+from klamm.client import Admin, Consumer, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command
@@ -226,9 +227,9 @@ def test_a_bit_flipped_under_the_running_leader_is_never_served(
     wait_for_isr(cluster, topic, BROKERS)
     victim = _leader(cluster, records)
     offset = _flip(_segment(cluster, victim, records), where)
-    records.assert_all_there()  # the consumer finds it, and is served by another
-    assert _leader(cluster, records) != victim
-    assert f"is corrupt at offset {offset}" in node_log(cluster, victim)
+    records.assert_all_there()  # the consumer finds it, and is served after the repair
+    repaired = f"log_repaired partition={records.topic_partition} first_offset={offset} "
+    cluster.wait_until(lambda: repaired in node_log(cluster, victim), what="the repair")
     _assert_healed(cluster, records, victim, offset)
 
 
@@ -248,6 +249,29 @@ def test_a_bit_flipped_under_a_running_follower_is_never_served(
     victim = broker
     records.produce(3)
     _assert_healed(cluster, records, victim, offset)
+
+
+def test_rule_39_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
+    cluster: LocalCluster, records: AckedRecords
+) -> None:
+    topic = records.topic_partition.topic
+    records.produce(30, size=1_000)
+    wait_for_isr(cluster, topic, BROKERS)
+    paths = [_segment(cluster, broker, records) for broker in BROKERS]
+    whole = _whole(paths[0])
+    (offset,) = {_flip(path, "head") for path in paths}
+
+    def klamm(*words: str) -> str:
+        done = run_klamm(*words, "--bootstrap-servers", cluster.bootstrap_servers)
+        return " ".join((done.stdout + done.stderr).split())
+
+    klamm("verify", topic)
+    assert f"Gave up offsets {offset} to" in klamm("partitions", "give-up-damaged", topic, "0")
+    cluster.wait_until(lambda: len({path.read_bytes() for path in paths}) == 1, what="the followers' repair")
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
+        consumer.assign([records.topic_partition])
+        first = next(iter(consumer))
+    assert offset < first.offset <= whole[-1]
 
 
 def _assert_healed(cluster: LocalCluster, records: AckedRecords, victim: int, offset: int) -> None:

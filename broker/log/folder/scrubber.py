@@ -50,7 +50,6 @@ class LogScrubber:
         self._tasks: list[asyncio.Task[None]] = []
         self._saved_ms = 0
         self.checked_bytes = 0  # since the start
-        self.rounds = 0
 
     def start(self) -> None:
         """Starts the work on the running loop."""
@@ -78,7 +77,6 @@ class LogScrubber:
                     await self._scrub_log(log, offset if log.topic_partition == (topic, partition) else 0)
             with suppress(OSError):  # then the next round is a short one
                 remove_if_present(self._file_system, self._path)
-            self.rounds += 1
             took_ms = self._clock.monotonic_ms() - began_ms
 
     async def _scrub_log(self, log: PartitionLog, offset: int) -> None:

@@ -13,6 +13,7 @@ from simulator.mutants import (
     lifecycle,
     log,
     quorum,
+    repair,
     replication,
     transactions,
 )
@@ -21,6 +22,7 @@ from simulator.mutants.mutant import Mutant
 MUTANTS: Final[tuple[Mutant, ...]] = (
     *replication.MUTANTS,
     *log.MUTANTS,
+    *repair.MUTANTS,
     *controller.MUTANTS,
     *quorum.MUTANTS,
     *groups.MUTANTS,

@@ -8,7 +8,9 @@ from uuid import UUID
 import pytest
 from klamm.cluster.image import MetadataImage
 from klamm.controller.leader_balance import balance_once, imbalanced
+from klamm.controller.problems import damaged_replicas
 from klamm.proto.command_pb2 import ELECTION_PREFERRED, Command, CommandResponse
+from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import (
     BrokerRegistrationChangeRecord,
     Endpoint,
@@ -17,6 +19,7 @@ from klamm.proto.metadata_pb2 import (
     RegisterBrokerRecord,
     TopicRecord,
 )
+from klamm.proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 
 TOPIC_ID = UUID(int=3)
 
@@ -105,3 +108,9 @@ def test_a_preferred_leader_whose_disk_is_full_gets_nothing_back() -> None:
     """It would hand the partition over again, each time after a check."""
     assert imbalanced(image(leader=2, isr=(1, 2)), full={2})
     assert not imbalanced(image(leader=2, isr=(1, 2)), full={1})
+
+
+def test_rule_39_a_damaged_replica_gets_no_leadership_back() -> None:
+    report = ProblemReport(problems=[Problem(kind=ProblemKind.DAMAGED, topic="t", partition=0)])
+    wanted = imbalanced(image(leader=2, isr=(1, 2), partitions=2), damaged=damaged_replicas({BrokerId(1): report}))
+    assert wanted == [("t", 1)]

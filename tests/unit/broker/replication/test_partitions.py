@@ -46,7 +46,7 @@ def test_rule_24_a_replica_that_is_newer_than_the_image_is_no_stray() -> None:
     simulated(test)
 
 
-def test_a_corrupt_replica_that_could_not_be_emptied_in_its_new_role_is_so_later() -> None:
+def test_a_repair_survives_a_lack_of_descriptors() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for number in range(5):
@@ -57,8 +57,8 @@ def test_a_corrupt_replica_that_could_not_be_emptied_in_its_new_role_is_so_later
         first.disk.flip_bit(path, 8 * 30)
         assert (await fetch(cluster, 1, 0)).error is ErrorCode.KAFKA_STORAGE_ERROR
         first.disk.fail_next("open", errno.EMFILE, path_end=path)
-        await cluster.until(lambda: led(cluster, 2))
-        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
+        await cluster.until(lambda: not partition(cluster, 1).host.problems.current())
+        assert led(cluster, 1) and len(cluster.partition("t", 0).isr) == 3
         assert partition(cluster, 1).log.log_end_offset == 5
         assert bytes(first.disk.files[path].data) == good
 
