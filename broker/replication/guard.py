@@ -110,7 +110,7 @@ class ReplicaGuard:
         self._leader_epoch = NONE_ID
         self._matched_epoch = NONE_ID
         self._unclean_epoch = NONE_ID
-        self._must_keep = False
+        self._must_keep = self._was_in_isr = False
         self._has_told = False
         self._set_aside = _NOTHING
 
@@ -143,7 +143,9 @@ class ReplicaGuard:
         if is_new or resumes:
             self.has_matched = False
             self._end_objection()
-        if image.leader == broker_id:
+        has_joined, self._was_in_isr = self.replica.in_isr and not self._was_in_isr, self.replica.in_isr
+        # The leader of an idle partition sends nothing to a follower whose log agrees, but takes it into the ISR.
+        if image.leader == broker_id or (has_joined and not is_new and self.keeps is None):
             self._settle()
         elif self.keeps is LogStart.UNEXPLAINED and self.replica.in_isr:
             self._tell()
@@ -198,8 +200,10 @@ class ReplicaGuard:
             self.waits_for = verdict
             self._is_disputed = True
             replica.host.conflicts.set_aside(self)
-        elif isinstance(action, StartOverAt) or standing.starts_over or action.offset == response.log_start_offset:
-            self._accept(explanation)
+        else:
+            self._end_objection()
+            if isinstance(action, StartOverAt) or standing.starts_over or action.offset == response.log_start_offset:
+                self._accept(explanation)
         return verdict
 
     def high_watermark_fell(self) -> None:

@@ -308,6 +308,7 @@ class Partitions:
                 elif partition.failure is None:  # a suspended leader would think that its followers lag
                     leader.ticked(now_ms)
             self._log_manager.disk.measure()
+            self._log_manager.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
             if self._unbegun:
                 self._begin_leaderships(now_ms)
             gauge = self.disk_gauge

@@ -71,6 +71,7 @@ class LogHousekeeping:
         self._flushed_ms: dict[PartitionLog, int] = {}
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
+        self.others_lack_space = False  # followers on their disks can delete only what retention has deleted here
         self._log_went = False  # a log was removed since the last checkpoint
         self._on_fatal: Callable[[Exception], None] | None = None
 
@@ -139,7 +140,8 @@ class LogHousekeeping:
             now = self._clock.monotonic_ms()
             self._flush_by_time(now)
             for index, (interval, do) in enumerate(work):
-                if now >= due[index] or (self._disk.is_full and do in frees_space):
+                is_urgent = do in frees_space if self._disk.is_full else self.others_lack_space and do == frees_space[0]
+                if now >= due[index] or is_urgent:
                     due[index] = now + interval
                     await self._do(do)
 

@@ -409,6 +409,10 @@ class LogManager:
         self.cleaner.start()
         self.scrubber.start()
 
+    def hurry_retention(self, is_urgent: bool) -> None:
+        """Has retention run every few seconds, as on a full disk, while the disk of another broker is full."""
+        self._housekeeping.others_lack_space = is_urgent
+
     async def apply_retention(self) -> int:
         """Deletes old segments of every log, never past its high watermark. Returns how many."""
         return await self._housekeeping.apply_retention()

@@ -232,7 +232,9 @@ def guard_cut(
         if lacked < end and not is_overruled and (is_committed or standing.must_keep):
             return StopFollowing(Objection.COMMITTED if is_committed else Objection.UNCOMPARED, lacked, end)
         if lacked < end and (is_overruled or standing.was_disputed):
-            copy_from = start if starts_over else cut
+            copy_from = cut
+        if starts_over and start < cut and response.log_start_offset < cut:
+            copy_from = start  # the leader should have these, but its copy may be damaged
     if starts_over or action.offset == response.log_start_offset:
         head = judge_log_start(log, response.log_start_offset, explanation, standing.now_ms, standing.accepted_due_ms)
         if head is LogStart.UNEXPLAINED and not is_overruled:

@@ -19,7 +19,7 @@ from ....proto.errors import CorruptRecordError, KafkaStorageError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 from ...log.errors import DiskFullError
-from ..rules.follower import BackOff, Discard, SetAsideFirst, StopFollowing
+from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
 
 if TYPE_CHECKING:
@@ -107,8 +107,6 @@ class FollowerSession:
             return
         if isinstance(action, Discard):
             return
-        if isinstance(action, (StopFollowing, SetAsideFirst)):
-            return  # the position was answered, and its guard says when to send the next
         if isinstance(action, BackOff):
             first_ms = _BACKOFF_FOR_METADATA_MS if action.for_metadata else _BACKOFF_MS
             # That the leader hears of an election or a deletion a moment before this broker is nothing to warn of.

@@ -91,6 +91,7 @@ def test_rule_36_an_unclean_election_overrules_once_the_records_are_set_aside(of
 
 def test_a_log_that_is_copied_again_is_set_aside_whole() -> None:
     assert cut(50, is_overruled=True, starts_over=True) == copy(10, is_overruled=True)
+    assert cut(90, starts_over=True) == copy(10, is_overruled=False)
 
 
 def test_with_older_metadata_any_election_may_have_been_asked_for() -> None:
