@@ -44,6 +44,7 @@ class ReplicaPosition(_message.Message):
     WANTS_LOG_START_FIELD_NUMBER: _builtins.int
     CLEAN_BELOW_FIELD_NUMBER: _builtins.int
     COPIES_ANEW_FIELD_NUMBER: _builtins.int
+    HAS_LOST_START_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     current_leader_epoch: _builtins.int
@@ -71,6 +72,8 @@ class ReplicaPosition(_message.Message):
     """its log has nothing that a tombstone or an abort marker below this removes (rule 41)"""
     copies_anew: _builtins.bool
     """it wants no records, and does not count as in sync: its log must be emptied first"""
+    has_lost_start: _builtins.bool
+    """nothing explains log_start_offset; it is to be answered if the leader's is lower"""
     def __init__(
         self,
         *,
@@ -89,10 +92,11 @@ class ReplicaPosition(_message.Message):
         wants_log_start: _builtins.bool = ...,
         clean_below: _builtins.int = ...,
         copies_anew: _builtins.bool = ...,
+        has_lost_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "copies_anew", b"copies_anew", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "copies_anew", b"copies_anew", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "has_lost_start", b"has_lost_start", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

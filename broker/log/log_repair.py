@@ -95,6 +95,34 @@ class LogRepair:
         except (OSError, CorruptFileError) as error:
             raise log.storage.error(f"{segment.path} cannot be written again", error) from error
 
+    def lower_start(self, offset: Offset, now_ms: int) -> None:
+        """Lets a log start at an earlier offset, because it has lost its first records and not deleted them (rule 36).
+        They become a damaged range. Blocks.
+        """
+        log, storage = self._log, self._log.storage
+        base_offset = log.segments.base_offset
+        try:
+            if offset < base_offset:
+                log.damage.lose_state(aborts=(offset, base_offset))
+                log.damage.save()
+            entries = log.epoch_cache.entries
+            if entries and max(offset, base_offset) < entries[0].start_offset:  # it started within its first batch
+                self._epochs.replace([entries[0]._replace(start_offset=Offset(max(offset, base_offset))), *entries[1:]])
+            segment = None
+            if offset < base_offset:
+                segment = Segment(storage.file_system, storage.pool, storage.directory, offset, log.config, now_ms)
+                segment.create()
+                log.segments.insert(segment)
+            self._reader.forget_positions()
+            log.log_start_offset = offset
+            if segment is not None:
+                log.damage.record(segment, [DamagedRange(offset, base_offset, offset, 0, 0, "its segment is missing")])
+            log.start_mark.store(offset)
+            if log.lower_checkpoints is not None:
+                log.lower_checkpoints(log)
+        except OSError as error:
+            raise storage.error(f"the log cannot start at offset {offset}", error) from error
+
     def _is_ready(self) -> bool:
         if self._log.closed or self._log.failure is not None:
             return False

@@ -120,6 +120,12 @@ class ReplicaGuard:
         return self._has_told
 
     @property
+    def has_lost_start(self) -> bool:
+        """True if nothing explains this replica's own log start. It takes back what its leader has below that."""
+        log = self.replica.log
+        return log.start_mark.explained_to < log.log_start_offset
+
+    @property
     def may_be_last_copy(self) -> bool:
         """True if the log may hold committed records that no leader has."""
         is_unchecked = self._is_overruled or (self._must_keep and not self.has_matched)

@@ -17,6 +17,10 @@ from .problems import ProblemKind, ReplicaProblems
 from .rules.follower import is_earlier_topic
 
 
+class WrongTopicIdError(KafkaStorageError):
+    """The folder of a replica has its records, by all signs, but another topic id."""
+
+
 def has_wrong_topic_id(logs: LogManager, key: TopicIdPartition, image: MetadataImage, broker_id: BrokerId) -> bool:
     """True if this log seems to be that of a replica of this broker, although it has another topic id."""
     log = logs.logs[key]
@@ -38,7 +42,7 @@ def check_namesake(
 ) -> bool:
     """Call this before the log of a replica is created. Returns True if that will set a namesake aside.
 
-    :raises KafkaStorageError: the replica must wait; the problem was reported.
+    :raises WrongTopicIdError: the replica must wait; the problem was reported.
     """
     partition, name = local.partition, TopicPartition(local.topic.name, local.partition.partition)
     key = logs.logs.key_of(name)
@@ -51,9 +55,9 @@ def check_namesake(
             *name,
             ProblemKind.CONFLICT,
             f"The topic id in {path} is not that of the topic. The replica waits until another one leads, and then "
-            "copies the log again. If there is none, stop the broker. Then either move the folder away, or, if the "
+            "copies the log again. If none can, stop the broker. Then either move the folder away, or, if the "
             f"records are this topic's, write the id {encode_uuid(partition.topic_id)} into that file.",
         )
-        raise KafkaStorageError(f"{name}: the topic id in {path} is not that of the topic")
+        raise WrongTopicIdError(f"{name}: the topic id in {path} is not that of the topic")
     problems.clear(*name, ProblemKind.CONFLICT)
     return True

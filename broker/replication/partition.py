@@ -27,6 +27,7 @@ from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
+from ..log.log_repair import LogRepair
 from ..log.partition_log import PartitionLog
 from .coordinated_compaction import CoordinatedCompaction
 from .guard import GuardWork, ReplicaGuard
@@ -523,6 +524,8 @@ class Partition:
         is_settled = response.log_start_offset == log.log_start_offset and self.guard.has_matched
         if not is_settled and self.guard.allows_log_start(response, data):
             log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
+            if response.log_start_offset < log.log_start_offset and self.guard.has_lost_start:
+                LogRepair(log).lower_start(response.log_start_offset, self.host.clock.wall_ms())
 
     def _check_space(self, disk: DiskGauge) -> None:
         try:

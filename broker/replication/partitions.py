@@ -29,7 +29,7 @@ from ..log.log_config import LogConfig
 from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
 from .log_description import LeaderlessLogs
-from .namesakes import check_namesake, has_wrong_topic_id
+from .namesakes import WrongTopicIdError, check_namesake, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
@@ -452,6 +452,7 @@ class Partitions:
 
     def _apply(self, local: LocalPartition) -> None:
         """Makes a replica lead or follow, as the metadata says."""
+        is_described = True
         try:
             partition = self._partition_for(local)
             partition.guard.controllers_decide = self._image.metadata_version >= LOGS_COMPARED_LEVEL
@@ -463,6 +464,8 @@ class Partitions:
         except DiskFullError:
             return  # logged for the whole disk; see `replica_failed`
         except KafkaStorageError as error:
+            # Without a description, it counts as absent: it is not elected, and its records are not given up for lost.
+            is_described = not isinstance(error, WrongTopicIdError)
             logger.error(
                 "replica_role_failed partition=%s-%d epoch=%d error=%s",
                 local.topic.name,
@@ -471,7 +474,8 @@ class Partitions:
                 error,
             )
         finally:
-            self.leaderless.applied(local.partition)
+            if is_described:
+                self.leaderless.applied(local.partition)
 
     def _follow(self, partition: Partition, image: PartitionImage) -> None:
         """Makes a replica follow. :raises KafkaStorageError: the log could not be emptied; this is retried later."""

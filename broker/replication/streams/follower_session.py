@@ -155,6 +155,8 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     # From the log, never from an answer: an empty one must not make us forget our last epoch (KAFKA-15510).
     position.last_fetched_epoch = NONE_ID if last_epoch is None else last_epoch
     position.log_start_offset = max(log.log_start_offset, partition.guard.heard_log_start)
+    if log.log_start_offset and partition.guard.has_lost_start:
+        position.has_lost_start = True
     position.high_watermark = partition.high_watermark
     position.confirmed_round = partition.confirmed_round
     if log.offset_gaps.allowed:

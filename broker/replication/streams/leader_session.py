@@ -74,6 +74,7 @@ class Position(NamedTuple):
     throttled: bool = False
     clean_below: int = 0
     copies_anew: bool = False
+    has_lost_start: bool = False
     log_start_only: bool = False
 
 
@@ -169,6 +170,7 @@ class LeaderSession:
             asked.throttled,
             asked.clean_below,
             asked.copies_anew,
+            asked.has_lost_start,
         )
         self._positions[key] = position
         self._look_at(key, position, now_ms)
@@ -202,7 +204,8 @@ class LeaderSession:
             self._ready[key] = None
             return
         leader.armed[self] = None
-        if partition.log.log_start_offset > position.log_start_offset:
+        start = partition.log.log_start_offset
+        if start > position.log_start_offset or (position.has_lost_start and start < position.log_start_offset):
             self.log_start_ready(key)
         elif leader.state.high_watermark > position.high_watermark:
             self.high_watermark_ready(key)
