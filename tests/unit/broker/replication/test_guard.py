@@ -293,6 +293,32 @@ def test_rule_36_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_t
     simulated(test)
 
 
+def test_rule_36_a_replica_that_missed_the_comparison_asks_before_it_truncates_and_keeps_a_copy() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await created(cluster, min_insync_replicas="3")
+        await write(cluster, 1, 2)
+        for other in (2, 3):
+            cluster.cut(1, other, break_streams=True)
+        await produce(cluster, 1, acks=1)
+        await asyncio.gather(*(broker(cluster, number).kill() for number in (1, 2, 3)))
+        cluster.mend_all()
+        await in_sync(cluster, 0)
+        for number in (2, 3):
+            await broker(cluster, number).start()
+        await in_sync(cluster, 2)
+        cluster.configure("t", {"min.insync.replicas": "2"})
+        await asyncio.sleep(1)
+        await write(cluster, 2, 2)
+        assert cluster.partition("t", 0).must_keep_log(BrokerId(1))
+        await broker(cluster, 1).start()
+        await in_sync(cluster)
+        [entry] = await set_aside(cluster, 1)
+        assert (entry.first_offset, entry.end_offset, entry.reason) == (2, 3, SetAsideReason.PRECAUTION)
+        assert (span(cluster, 1), problems(cluster, 1)) == ((0, 4), {})
+
+    simulated(test)
+
+
 def test_an_ordinary_failover_tells_nobody_and_sets_nothing_aside() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
