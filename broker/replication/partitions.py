@@ -269,9 +269,8 @@ class Partitions:
             self._fetchers.follow(partition)
 
     def _ask_again(self, key: PartitionKey) -> None:
-        partition = self.by_key.get(key)
-        if partition is not None and partition.leader is None and partition.may_fetch:
-            self._fetch(partition)
+        if (partition := self.by_key.get(key)) is not None:
+            self.fetch_again(partition)
 
     async def _renew_fetchers(self) -> None:
         self._fetchers_renewed += 1
@@ -321,7 +320,7 @@ class Partitions:
                 self._ask_log_starts_ms = now_ms + LOOK_AGAIN_MS
                 for partition in self.by_key.values():
                     if partition.waits_for_space:
-                        self._ask_again(partition.key)
+                        self.fetch_again(partition)
             self.conflicts.tick(now_ms)
             if self._roleless and not self.disk_gauge.has_nothing_left:
                 await self._try_roleless(now_ms)
@@ -350,7 +349,7 @@ class Partitions:
         for partition in self.by_key.values():
             if partition.waits_for_space:
                 partition.waits_for_space = False
-                self._ask_again(partition.key)
+                self.fetch_again(partition)
 
     async def _try_roleless(self, now_ms: int) -> None:
         async with self._changes:

@@ -10,6 +10,7 @@ from simulator.mutants import (
     clocks,
     controller,
     groups,
+    guard,
     lifecycle,
     log,
     quorum,
@@ -21,6 +22,7 @@ from simulator.mutants.mutant import Mutant
 
 MUTANTS: Final[tuple[Mutant, ...]] = (
     *replication.MUTANTS,
+    *guard.MUTANTS,
     *log.MUTANTS,
     *repair.MUTANTS,
     *controller.MUTANTS,

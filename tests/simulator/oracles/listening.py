@@ -32,6 +32,7 @@ from simulator.oracles.group_oracle import CommitTry
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.replica_logs import Batch, batches_in
 from simulator.oracles.response_oracle import Served
+from simulator.oracles.set_aside_oracle import SetAsideOracle
 from simulator.oracles.sight import acts_on, batches_on_disk, current_node_id, leader_view, serving_server
 from simulator.oracles.transactions.cluster import ClusterTransactions
 from simulator.worlds.cluster import BrokerNode, Node
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
 def listen(oracles: Oracles) -> Hooks:
     """Installs all hooks. They stay until the caller closes them."""
     hooks = Hooks()
-    for ears in (_Nodes, _Controllers, _Logs, _Replicas, _Responses, _Groups, FreshnessOracle):
+    for ears in (_Nodes, _Controllers, _Logs, _Replicas, _Responses, _Groups, FreshnessOracle, SetAsideOracle):
         ears(oracles, hooks)
     oracles.transactions = ClusterTransactions(oracles, hooks)
     return hooks
