@@ -391,6 +391,7 @@ class FetchRangeResponse(_message.Message):
     CLEANED_BY_FIELD_NUMBER: _builtins.int
     CLEANED_BY_EPOCH_FIELD_NUMBER: _builtins.int
     CLEANED_TO_FIELD_NUMBER: _builtins.int
+    REMOVED_BELOW_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     records: _builtins.bytes
     """checked batches from the one with `offset` on; none: this replica lacks it"""
@@ -405,7 +406,9 @@ class FetchRangeResponse(_message.Message):
     cleaned_by: _builtins.int
     cleaned_by_epoch: _builtins.int
     cleaned_to: _builtins.int
-    """its compaction has processed everything below this"""
+    """as clean_below in ReplicaPosition"""
+    removed_below: _builtins.int
+    """as in ReplicaPartitionData"""
     def __init__(
         self,
         *,
@@ -418,10 +421,11 @@ class FetchRangeResponse(_message.Message):
         cleaned_by: _builtins.int = ...,
         cleaned_by_epoch: _builtins.int = ...,
         cleaned_to: _builtins.int = ...,
+        removed_below: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_whole", b"is_whole", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_whole", b"is_whole", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records", "removed_below", b"removed_below"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

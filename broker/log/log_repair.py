@@ -157,7 +157,11 @@ class LogRepair:
                 log.damage.lose_state(aborts=(piece.first_offset, compacted_to))
                 log.damage.save()
             if peer.cleaned_to < log.cleaned_to:
-                log.uncleaned_from(Offset(piece.first_offset))
+                log.uncleaned_from(Offset(max(piece.first_offset, peer.cleaned_to)))
+            marks = log.removal_marks
+            removed_below = min(peer.removed_below, piece.next_offset) if peer.removed_below > piece.first_offset else 0
+            clean_below = min(marks.copied_clean_below, max(piece.first_offset, peer.cleaned_to))
+            marks.update(max(marks.removed_below, removed_below), clean_below)
 
     # -- the three ways
 

@@ -25,6 +25,8 @@ class PeerLog(NamedTuple):
     cleaned_to: int = 0
     cleaned_by: int = 0
     cleaned_by_epoch: int = 0
+    removed_below: int = 0  # see `RemovalMarks`
+    is_whole: bool = False  # it knows of no damage of its own
 
 
 class Piece(NamedTuple):

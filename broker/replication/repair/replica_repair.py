@@ -16,7 +16,9 @@ from ...log.damage import DamagedRange
 from ...log.log_repair import LogRepair
 from ...log.repair_piece import PeerLog, Piece, checked_piece, empty_piece
 from ...log.scrub import scrub_log
+from ..coordinated_compaction import CopyAnew
 from ..problems import ProblemKind
+from .compacted_piece import fits_removals
 
 if TYPE_CHECKING:
     from ..partition import Partition
@@ -41,6 +43,7 @@ class ReplicaRepair:
         self._writer = LogRepair(partition.log)
         self._ask = ask
         self.silent: set[BrokerId] = set()  # have not answered in the last attempt
+        self._unfit: set[BrokerId] = set()  # whole, but their batches do not fit into the last range (rule 41)
         self._others_from = NONE_ID  # the lowest offset after a missing one that a peer has offered
 
     async def attempt(self, peers: Sequence[BrokerId], *, gives_up: bool = False) -> list[tuple[int, int]]:
@@ -57,7 +60,10 @@ class ReplicaRepair:
             damaged = self._examined(found)
             if damaged is not None:
                 rest = await self._repair(damaged, peers, given_up if gives_up else None)
-                if rest is not None and not self.silent:
+                if rest is not None and self._partition.leader_id in self._unfit:
+                    self._partition.compaction.copy_anew(CopyAnew.UNFIT_REPAIR)
+                    self._partition.fetch_again()
+                elif rest is not None and not self.silent and not self._unfit:  # a leader hands over first
                     lacked.add(rest)
             offset = found.end_offset
         damage.unrepairable = frozenset(lacked)
@@ -86,7 +92,7 @@ class ReplicaRepair:
         lacked = None
         while rest is not None and lacked is None:
             truncations, offset = log.truncations, max(rest.first_offset, log.log_start_offset)
-            piece = await self._gather(offset, rest.end_offset, peers, sources)
+            piece = await self._gather(offset, rest, peers, sources, takes_any=given_up is not None)
             if log.truncations != truncations or rest not in log.damage.ranges:
                 break
             is_fetched = piece is not None
@@ -108,10 +114,13 @@ class ReplicaRepair:
         return lacked
 
     async def _gather(
-        self, offset: int, end_offset: int, peers: Sequence[BrokerId], sources: set[BrokerId]
+        self, offset: int, damaged: DamagedRange, peers: Sequence[BrokerId], sources: set[BrokerId], *, takes_any: bool
     ) -> Piece | None:
-        """Returns the batches from `offset` on that the first peer with any has."""
-        self._others_from = NONE_ID
+        """Returns the batches from `offset` on that the first peer with any has. `takes_any`: even if compaction has
+        removed what they need, or what this log needs of them. That is still more than empty offsets are.
+        """
+        self._others_from, end_offset = NONE_ID, damaged.end_offset
+        self._unfit.clear()
         for peer in peers:
             piece = await self._fetch(peer, offset, end_offset)
             if piece is None:
@@ -124,8 +133,11 @@ class ReplicaRepair:
                 piece = Piece(
                     piece.first_offset, more.next_offset, piece.records + more.records, is_compacted, more.peer
                 )
-            sources.add(peer)
-            return piece
+            if takes_any or await fits_removals(self._log, damaged, piece):
+                sources.add(peer)
+                return piece
+            if piece.peer.is_whole:
+                self._unfit.add(peer)
         return None
 
     async def _fetch(self, peer: BrokerId, offset: int, end_offset: int) -> Piece | None:
@@ -160,6 +172,8 @@ class ReplicaRepair:
             response.cleaned_to,
             response.cleaned_by,
             response.cleaned_by_epoch,
+            response.removed_below,
+            response.is_whole,
         )
         try:
             is_log_start = offset == log.log_start_offset

@@ -9,7 +9,8 @@ from unittest.mock import patch
 import pytest
 from harness.committed_reader import read_committed
 from harness.keyed_logs import CleanedDisk, append_keyed, keyed_batch
-from klamm.broker.log.removal_marks import REMOVAL_MARKS
+from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.removal_marks import NO_LIMIT, REMOVAL_MARKS
 from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId
@@ -242,6 +243,52 @@ def test_rule_41_a_new_replica_goes_on_copying_from_the_next_leader(
 
     told("deleted key", test)
     assert "copies_anew" not in caplog.text
+
+
+async def with_one_behind(story: Story, number: int) -> None:
+    """All have the whole log. The others have removed the ending, as if this replica had once been compacted too."""
+    await story.begin()
+    for each in {1, 2, 3} - {number}:
+        partition(story.cluster, each).log.removal_marks.removable_below = lambda: NO_LIMIT
+    partition(story.cluster, number).log.uncleanable = "not yet"
+    for index in range(12):
+        story.write(b"kept-%d" % index, b"value")
+    await story.end()
+    assert [story.has_ending(each) for each in (1, 2, 3)] == [each == number for each in (1, 2, 3)]
+
+
+def damage(story: Story, number: int, offset: int) -> None:
+    """Flips a bit in the first batch from this offset on, and has a read find it."""
+    log = partition(story.cluster, number).log
+    segment = log.segments.containing(offset)
+    position = next(at for at, header in segment.headers() if header.base_offset >= offset)
+    story.broker(number).disk.flip_bit(segment.path, (position + 30) * 8)
+    with pytest.raises(LogCorruptError):
+        log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)
+
+
+@every_form
+@pytest.mark.parametrize("number", [1, 3], ids=["the leader", "a follower"])
+def test_rule_41_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str, number: int) -> None:
+    async def test(story: Story) -> None:
+        await with_one_behind(story, number)
+        damage(story, number, story.ending_offset)
+        await story.cluster.until(lambda: not story.reported(number))
+        await story.check(number)
+
+    told(form, test)
+
+
+@every_form
+def test_rule_41_a_repair_does_not_bring_back_what_a_removed_ending_stood_for(form: str) -> None:
+    async def test(story: Story) -> None:
+        await with_one_behind(story, 2)  # it is asked first
+        damage(story, 3, 0)
+        await story.cluster.until(lambda: not partition(story.cluster, 3).log.damage)
+        await story.check(3)
+        assert 3 in story.cluster.partition("t", 0).isr and story.cluster.partition("t", 0).leader_epoch == 0
+
+    told(form, test)
 
 
 def test_rule_41_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began() -> None:
