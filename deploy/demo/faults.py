@@ -13,10 +13,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
+from ...client import Consumer, TopicPartition
+from ...client.network.problems import problem_list
 from ...client.operations.status.health import is_under_replicated
+from ...client.structs import Problem
 from ...proto.broker_pb2 import TopicDescription
 from ..local import LocalCluster
 from ..machine.errors import ClusterStateError
+from .bit_flip import flip_bit
 from .load import AckLedger
 from .view import EventKind
 
@@ -69,7 +73,7 @@ class FaultScript:
     def run(self) -> None:
         """Runs all faults. :raises WaitTimeoutError: the cluster did not recover from one"""
         self._pause(WARM_UP_SECONDS)
-        for fault in (self._kill_leader, self._kill_active_controller, self._stop_follower):
+        for fault in (self._kill_leader, self._kill_active_controller, self._stop_follower, self._flip_bit):
             fault()
             self._pause(BETWEEN_SECONDS)
 
@@ -118,6 +122,23 @@ class FaultScript:
         self._wait(self._all_in_sync, "all replicas to be in sync")
         self._end(measured, f"SIGSTOP of a follower (broker-{follower})")
 
+    def _flip_bit(self) -> None:
+        leader = self._wait(lambda: self._cluster.leader_of(self._topic, 0), "a leader of partition 0")
+        measured = self._begin(f"flip a bit on the disk of broker-{leader}, leader of partition 0")
+        batch = flip_bit(self._cluster.layout.node(leader).data_folder / f"{self._topic}-0")
+        self._announce(
+            f"offsets {batch.base_offset:,} to {batch.last_offset:,} are damaged; a consumer asks for them", "info"
+        )
+        with Consumer(bootstrap_servers=self._cluster.bootstrap_servers) as consumer:
+            partition = TopicPartition(self._topic, 0)
+            consumer.assign([partition])
+            consumer.seek(partition, batch.base_offset)
+            self._wait(lambda: consumer.poll(100), "the consumer to get the damaged records")
+        repair = self._wait(lambda: self._repair_on(leader), f"broker-{leader} to report the repair")
+        self._announce(f"broker-{leader} says: {repair.message}", "recovery")
+        self._announce("the consumer has got the whole records, and no error", "recovery")
+        self._end(measured, f"a flipped bit in a leader's log (broker-{leader})")
+
     # --- what is waited for --------------------------------------------------------------------------------------
 
     def _topic_now(self) -> TopicDescription | None:
@@ -134,6 +155,11 @@ class FaultScript:
         if len(self._ledger.partitions_acked_since(since)) < len(topic.partitions):
             return None
         return next(partition.leader_id for partition in topic.partitions if partition.partition == 0)
+
+    def _repair_on(self, broker: int) -> Problem | None:
+        response = self._cluster.observer.ask_broker(self._cluster.layout.node(broker))
+        reported = problem_list(None, [] if response is None else [response])
+        return next((event for event in reported.events if event.kind == "repaired"), None)
 
     def _all_in_sync(self) -> bool:
         topic = self._topic_now()
