@@ -192,6 +192,7 @@ class PartitionInfo(NamedTuple):
     adding_replicas: tuple[int, ...]
     removing_replicas: tuple[int, ...]
     eligible_leader_replicas: tuple[int, ...]
+    unclean_leader_epoch: int | None = None  # of the newest unclean election; -1: there was none; None: not known
 
 
 class TopicInfo(NamedTuple):

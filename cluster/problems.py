@@ -104,6 +104,10 @@ class Problems:
         self.event_bytes[kind] += size_bytes
         self._changed()
 
+    def has(self, topic: str, partition: int, kind: ProblemKind.ValueType) -> bool:
+        """True if this node has reported such a problem of its own."""
+        return _Key(topic, partition, kind, self._broker_id) in self._problems
+
     def current(self) -> list[Problem]:
         """All problems that last, in the order in which they were first reported."""
         return list(self._problems.values())

@@ -672,12 +672,15 @@ class PartitionDescription(_message.Message):
     ADDING_REPLICAS_FIELD_NUMBER: _builtins.int
     REMOVING_REPLICAS_FIELD_NUMBER: _builtins.int
     ELIGIBLE_LEADER_REPLICAS_FIELD_NUMBER: _builtins.int
+    UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     partition: _builtins.int
     error_code: _builtins.int
     """LEADER_NOT_AVAILABLE"""
     leader_id: _builtins.int
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
+    unclean_leader_epoch: _builtins.int
+    """The newest leader epoch that began with an unclean election; -1: none. Absent before metadata.version 28."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -704,12 +707,15 @@ class PartitionDescription(_message.Message):
         adding_replicas: _abc.Iterable[_builtins.int] | None = ...,
         removing_replicas: _abc.Iterable[_builtins.int] | None = ...,
         eligible_leader_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        unclean_leader_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "error_code", b"error_code", "isr", b"isr", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "offline_replicas", b"offline_replicas", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "error_code", b"error_code", "isr", b"isr", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "offline_replicas", b"offline_replicas", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__unclean_leader_epoch: _TypeAlias = _typing.Literal["unclean_leader_epoch"]  # noqa: Y015
+    _WhichOneofArgType__unclean_leader_epoch: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unclean_leader_epoch) -> _WhichOneofReturnType__unclean_leader_epoch | None: ...
 
 Global___PartitionDescription: _TypeAlias = PartitionDescription  # noqa: Y015
 

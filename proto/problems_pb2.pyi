@@ -44,6 +44,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """the controllers know less than a broker does"""
     FILE_DAMAGED: _ProblemKind.ValueType  # 8
     """a file other than a segment is damaged, and is not mended yet"""
+    LOG_FAILED: _ProblemKind.ValueType  # 9
+    """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica has missed tombstones or markers, and must copy its log anew"""
     SET_ASIDE: _ProblemKind.ValueType  # 32
@@ -95,6 +97,8 @@ CONTROLLERS_BEHIND: ProblemKind.ValueType  # 7
 """the controllers know less than a broker does"""
 FILE_DAMAGED: ProblemKind.ValueType  # 8
 """a file other than a segment is damaged, and is not mended yet"""
+LOG_FAILED: ProblemKind.ValueType  # 9
+"""a replica takes no records, because its disk has failed a write or a sync"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica has missed tombstones or markers, and must copy its log anew"""
 SET_ASIDE: ProblemKind.ValueType  # 32

@@ -62,7 +62,9 @@ class LogDigest:
             while not self._is_done() and self._is_in_log():
                 await self._read_some()
         except LogCorruptError:
-            damage_end = min(end, self._end_of_damage(self._response.next_offset))
+            damaged = self._log.damage.at(self._response.next_offset)
+            # Without a range, it is the outcome of transactions that is unknown until a repair.
+            damage_end = self._end if damaged is None else min(end, damaged.end_offset)
             if self._response.next_offset == first:
                 return pb.DigestReplicaResponse(state=pb.SPAN_DAMAGED, next_offset=damage_end)
             self._response.damage_end_offset = damage_end  # it may be repaired before the next call comes
@@ -80,15 +82,12 @@ class LogDigest:
         log = self._log
         return not log.closed and log.log_start_offset <= self._response.next_offset < log.log_end_offset
 
-    def _end_of_damage(self, offset: int) -> int:
-        ends = (each.end_offset for each in self._log.damage.ranges if each.end_offset > offset >= each.first_offset)
-        return max(ends, default=offset + 1)
-
     async def _read_some(self) -> None:
         response = self._response
         data = self._log.read(Offset(response.next_offset), max_bytes=_READ_BYTES, end_offset=self._committed)
         if not data:  # the rest is a gap, or a batch that is not committed as a whole
             response.next_offset = self._end
+        self._log.damage.check_outcomes(data)
         # Looked up before other tasks run: compaction forgets an aborted transaction when it removes its records.
         found = [(position, header, self._is_aborted(header)) for position, header in batches(data)]
         for position, header, is_aborted in found:

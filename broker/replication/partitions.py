@@ -281,6 +281,7 @@ class Partitions:
         partition = self.by_key.get((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         if partition is None:
             return
+        self.problems.log_failed(partition.log)
         if partition.failure is None:
             partition.suspend(error)
         if partition.leader is None:
@@ -308,6 +309,7 @@ class Partitions:
                     leader.ticked(now_ms)
             self._log_manager.disk.measure()
             self._log_manager.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
+            self.problems.check_failed_logs()
             if self._unbegun:
                 self._begin_leaderships(now_ms)
             gauge = self.disk_gauge
@@ -506,10 +508,13 @@ class Partitions:
         except KafkaStorageError as error:
             if isinstance(error, DiskFullError):
                 self.disk_gauge.ran_out(self.clock.monotonic_ms())
+            elif not self.problems.has(local.topic.name, key[1], ProblemKind.CONFLICT):
+                self.problems.log_not_created(local.topic.name, key[1], error)
             self._try_later(topic_id_partition)
             name = f"{local.topic.name}-{topic_id_partition.partition}"
             self._failure_sender.want(MissingReplica(name, key, local.partition.leader_epoch))
             raise
+        self.problems.clear(local.topic.name, key[1], ProblemKind.LOG_FAILED)
         partition = Partition(
             self,
             topic=local.topic.name,
@@ -536,7 +541,7 @@ class Partitions:
         self.leaderless.removed((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         partition = self.by_key.pop((topic_id_partition.topic_id.bytes, topic_id_partition.partition), None)
         if partition is None:
-            self.problems.clear(local.topic.name, topic_id_partition.partition, ProblemKind.CONFLICT)
+            self.problems.replica_removed(local.topic.name, topic_id_partition.partition)
             return
         name = (partition.topic, topic_id_partition.partition)
         if self.by_name.get(name) is partition:

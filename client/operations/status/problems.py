@@ -15,9 +15,9 @@ EVENTS_SHOWN: Final = 5
 _STATES: Final = {
     "damaged": "damaged",
     "unrepairable": "damaged",
+    "log_failed": "failed",
     "conflict": "in conflict",
     "election_waits": "waiting for an election",
-    "leader_unreachable": "with an unreachable leader",
 }
 
 

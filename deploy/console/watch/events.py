@@ -191,10 +191,12 @@ def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
     """How the new leader got its role."""
     if now.leader is None:
         return "none"
-    if was.leader is None:
-        return "back" if now.leader in (*was.isr, *was.eligible) else "unclean"
-    if now.leader not in (*was.isr, *was.eligible):
+    if now.unclean_leader_epoch is not None and now.unclean_leader_epoch > was.leader_epoch:
         return "unclean"
+    if now.leader not in (*was.isr, *was.eligible):
+        return "unclean" if now.unclean_leader_epoch is None else "compared"
+    if was.leader is None:
+        return "back"
     return "preferred" if now.leader == now.replicas[0] and was.leader in alive else "elected"
 
 
@@ -216,6 +218,13 @@ def _new_leader(how: str, was: object, leader: object, partitions: list[Partitio
             "No replica in sync was left, and the topic allows another one to lead. Acknowledged records may be lost.",
             "leader",
             3,
+        )
+    if how == "compared":
+        return Event(
+            "good",
+            f"{names}: broker {leader} leads, because it has the best log",
+            "No replica was known to be in sync, so the active controller asked each how far its log reaches.",
+            "waiting",
         )
     if how == "preferred":
         return Event(

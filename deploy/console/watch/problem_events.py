@@ -48,6 +48,13 @@ _STORIES: Final = {
     "file_damaged": _Story(
         "bad", "{who} has a damaged file", "Its checksum does not fit.", "damage", "the file of {who} is whole again"
     ),
+    "log_failed": _Story(
+        "bad",
+        "the disk of {who} has failed",
+        "After a failed write, nobody knows what is on the disk. So the replica acknowledges nothing more.",
+        "damage",
+        "the log of {who} works again",
+    ),
     "file_rebuilt": _Story(
         "good",
         "{who} has rebuilt a file",
@@ -82,16 +89,31 @@ _STORIES: Final = {
     ),
     "leader_unreachable": _Story(
         "bad",
-        "the followers cannot reach the leader",
-        "The controllers still hear it, but nobody can copy its records.",
+        "other brokers cannot reach {who}",
+        "The controllers still hear it, but where it leads, nobody can copy its records.",
         "cut-off",
-        "the followers reach a leader again",
+        "the other brokers reach {who} again",
     ),
     "set_aside": _Story(
         "info",
         "{who} has set records aside",
         "It had to give them up in order to follow its leader. They are kept in a folder of their own.",
         "waiting",
+    ),
+    "set_aside_dropped": _Story(
+        "info", "{who} has dropped records that were set aside", "The space for such records is limited.", "waiting"
+    ),
+    "records_given_up": _Story(
+        "bad",
+        "{who} skips damaged records from now on",
+        "No replica had a whole copy, and a person has decided to go on without them.",
+        "damage",
+    ),
+    "records_kept": _Story(
+        "info",
+        "{who} keeps records that its leader has deleted",
+        "By its own clock they are too new for retention, so it does not take the leader's word for it.",
+        "clocks",
     ),
     "settings_lost": _Story(
         "info",

@@ -271,6 +271,7 @@ def _partition(info: PartitionInfo) -> PartitionView:
         info.replicas,
         info.isr,
         info.eligible_leader_replicas,
+        unclean_leader_epoch=info.unclean_leader_epoch,
     )
 
 

@@ -16,6 +16,7 @@ from simulator.mutants import (
     quorum,
     repair,
     replication,
+    status,
     transactions,
 )
 from simulator.mutants.mutant import Mutant
@@ -33,6 +34,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *transactions.MUTANTS,
     *access.MUTANTS,
     *clocks.MUTANTS,
+    *status.MUTANTS,
 )
 """All mutants, in the order of the table."""
 

@@ -9,7 +9,9 @@ from typing import Any, TypeVar
 from klamm.broker.replication.problems import ProblemKind, ReplicaProblems
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.client.operations.verify.cluster import Progress, verify
+from klamm.client.operations.verify.findings import Finding
 from klamm.client.structs import ClusterInfo
+from klamm.proto.records.batch import HEADER_SIZE, batches
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, simulate
 
@@ -96,3 +98,60 @@ def test_verify_compares_all_replicas_and_names_a_broker_that_is_down() -> None:
         assert not found.ok and line.startswith("2 partitions, broker-3: not compared: ")
 
     simulate(2, main)
+
+
+def test_rule_44_a_failed_log_is_reported_even_if_it_is_the_only_replica() -> None:
+    async def write(world: ClusterWorld) -> None:
+        topic = NewTopic("alone", replica_assignments={0: [2]}, topic_configs={"flush.ms": "100"})
+        await create_topics(world.bootstrap_servers, [topic])
+        async with AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer:
+            await producer.send_and_wait("alone", b"record")
+            world.brokers[2].disk.fail_next("sync", path_end=f"alone-0/{0:020}.log")
+
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        await as_client(world, write(world))
+        (fault,) = (await seen_at_broker_1(world, lambda cluster: bool(cluster.problems.faults))).problems.faults
+        assert (fault.kind, fault.topic, fault.broker_id) == ("log_failed", "alone", 2)
+
+    simulate(3, main)
+
+
+def flip_bit(world: ClusterWorld, broker_id: int, batch: int) -> None:
+    """In the records of this batch of orders-0."""
+    disk, path = world.brokers[broker_id].disk, f"/simulated/broker/orders-0/{0:020}.log"
+    position, _ = list(batches(bytes(disk.files[path].data)))[batch]
+    disk.flip_bit(path, 8 * (position + HEADER_SIZE + 8))
+
+
+def test_verify_has_damage_repaired_on_leaders_and_followers() -> None:
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        for broker_id, batch in ((1, 0), (2, 7), (3, 19)):
+            flip_bit(world, broker_id, batch)
+        found = await as_client(world, verify(bootstrap_servers=world.bootstrap_servers))
+        assert found.ok and found.partitions[0].findings == [
+            Finding("repaired", (1,), 0, 1),
+            Finding("repaired", (2,), 7, 8),
+            Finding("repaired", (3,), 19, 20),
+        ]
+        reported = (await seen_at_broker_1(world, lambda cluster: len(cluster.problems.events) == 3)).problems
+        assert not reported.faults and {event.kind for event in reported.events} == {"repaired"}
+
+    simulate(4, main)
+
+
+def test_rule_44_records_that_nobody_can_read_are_a_fault_and_the_brokers_stay_ready() -> None:
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        for broker_id in world.brokers:
+            flip_bit(world, broker_id, 7)
+        found = await as_client(world, verify(bootstrap_servers=world.bootstrap_servers))
+        assert not found.ok and found.partitions[0].findings == [
+            Finding("damaged", (each,), 7, 8) for each in (1, 2, 3)
+        ]
+        reported = (await seen_at_broker_1(world, lambda cluster: len(cluster.problems.faults) == 3)).problems
+        assert {(each.kind, each.first_offset, each.end_offset) for each in reported.faults} == {("unrepairable", 7, 8)}
+        assert all(each.server and each.server.not_ready() is None for each in world.brokers.values())
+
+    simulate(5, main)

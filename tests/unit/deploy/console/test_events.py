@@ -49,6 +49,18 @@ def test_nothing_happened() -> None:
             "orders-0: broker 3 leads after an unclean election",
             "bad",
         ),
+        (
+            {"leader": None, "isr": (2,)},
+            {"leader": 3, "isr": (2,), "leader_epoch": 5, "unclean_leader_epoch": 5},
+            "orders-0: broker 3 leads after an unclean election",
+            "bad",
+        ),
+        (
+            {"leader": None, "isr": (2,)},
+            {"leader": 3, "isr": (2,), "leader_epoch": 5, "unclean_leader_epoch": 2},
+            "orders-0: broker 3 leads, because it has the best log",
+            "good",
+        ),
         ({"leader": 2}, {"leader": 1}, "orders-0: broker 1 leads again instead of broker 2", "info"),
         ({}, {"isr": (1, 2)}, "orders-0: broker 3 left the ISR", "bad"),
         ({}, {"isr": (1,)}, "orders-0: brokers 2 and 3 left the ISR", "bad"),
