@@ -1,11 +1,18 @@
-"""Rule 44: nodes raise no false alarm. This holds in every run, also in those without damage."""
+"""Rule 44: nodes raise no false alarm, and a heartbeat brings the controller's list of problems up to date.
+
+This holds in every run, also in those without damage.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from klamm.broker.membership import lifecycle
 from klamm.cluster.problems import Problems
-from klamm.proto.problems_pb2 import ProblemKind
+from klamm.controller.session_driver import SessionDriver, SessionStream
+from klamm.proto.controller_pb2 import BrokerHeartbeat
+from klamm.proto.identifiers import BrokerId
+from klamm.proto.problems_pb2 import ProblemKind, ProblemReport
 from simulator.machine.process import current_process
 from simulator.oracles.hooks import Hooks
 from simulator.worlds.cluster import BrokerNode, Node
@@ -21,6 +28,22 @@ class ReportOracle:
         self._oracles, self._world = oracles, oracles.world
         self._told: set[tuple[object, str, int, int]] = set()
         hooks.after(Problems, "report", self._reported)
+        self._when_sent: dict[tuple[int, int], list[ProblemReport]] = {}  # by broker epoch and the heartbeat's time
+        hooks.after(lifecycle, "BrokerHeartbeat", self._heartbeat_made)
+        hooks.after(SessionDriver, "_heartbeat", self._heartbeat_taken)
+
+    def _heartbeat_made(self, heartbeat: BrokerHeartbeat, **_: Any) -> None:
+        server = self._world.brokers[heartbeat.broker_id].server
+        if server is not None:
+            problems = server._replica_manager.partitions.problems.summary()
+            self._when_sent.setdefault((heartbeat.broker_epoch, heartbeat.clock.monotonic_ms), []).append(problems)
+
+    def _heartbeat_taken(self, _: None, driver: SessionDriver, stream: SessionStream, sent: BrokerHeartbeat) -> None:
+        known = self._when_sent.get((sent.broker_epoch, sent.clock.monotonic_ms))
+        if known and stream.heartbeat is sent and driver.problems()[BrokerId(sent.broker_id)] not in known:
+            self._oracles.findings.report(
+                44, f"after its heartbeat, broker-{sent.broker_id} seems to have other problems"
+            )
 
     def _reported(self, _: None, __: Problems, topic: str, partition: int, kind: Any, message: str, **___: Any) -> None:
         process = current_process.get()
