@@ -89,9 +89,9 @@ def _last_copies(
     damaged: dict[tuple[str | None, int | None], set[int | None]] = defaultdict(set)
     for fault in reported.faults:
         is_here = fault.broker_id is not None and nodes.get(fault.broker_id) == node
-        if fault.kind in _DAMAGE:
+        if fault.partition is not None or fault.kind in _DAMAGE:  # the partition of a hidden topic is None
             damaged[fault.topic, fault.partition].add(fault.broker_id)
-        elif fault.kind == "conflict" and is_here:
+        if fault.kind == "conflict" and is_here:
             yield f"{subject_of(fault)} has committed records that its leader lacks"
     if any(broker is not None and nodes.get(broker) != node for broker in damaged.get((None, None), ())):
         yield "another broker has a damaged replica of a topic that you may not describe"

@@ -16,6 +16,7 @@ _STATES: Final = {
     "damaged": "damaged",
     "unrepairable": "damaged",
     "log_failed": "failed",
+    "log_outdated": "outdated",
     "conflict": "in conflict",
     "election_waits": "waiting for an election",
 }

@@ -121,6 +121,25 @@ _STORIES: Final = {
         "The metadata was rebuilt from the brokers' folders, which do not say how long records must be kept.",
         "controllers",
     ),
+    "log_outdated": _Story(
+        "bad",
+        "the log of {who} is too old",
+        "It has missed deletions that the other replicas no longer remember, so it could bring deleted keys back.",
+        "waiting",
+        "{who} copies the log again",
+    ),
+    "compaction_waits": _Story(
+        "info",
+        "compaction on {who} waits for another replica",
+        "The record that says that a key was deleted must stay until every replica has seen it.",
+        "waiting",
+    ),
+    "access_closed": _Story(
+        "info",
+        "clients are denied until the ACLs are checked",
+        "The metadata was recovered, and may lack rules that kept somebody out.",
+        "controllers",
+    ),
     "clock_off": _Story(
         "bad",
         "the clock of {who} is wrong",
