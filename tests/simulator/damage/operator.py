@@ -82,10 +82,11 @@ class Operator:
             if now_s < since_s + _PATIENCE_S or topic is None:
                 continue
             self._waiting_since_s[place] = now_s
-            if world.damage.waits_rightly(topic.partitions[place.partition]):
-                self._elect(place)
+            if world.damage.waits_rightly(state := topic.partitions[place.partition]):
+                self._elect(place, Random(world.seed).choice(state.replicas))
 
-    def _elect(self, place: Place) -> None:
+    def _elect(self, place: Place, leader: int) -> None:
         self._world.ledger.unclean[place] = self._world.loop.time()
         wanted = [TopicPartition(*place)]
-        operate(self._world, f"unclean {wanted[0]}", lambda admin: admin.elect_leaders(wanted, unclean=True))
+        what = f"unclean {wanted[0]} leader={leader}"
+        operate(self._world, what, lambda admin: admin.elect_leaders(wanted, unclean=True, leader=leader))
