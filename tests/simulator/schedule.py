@@ -253,10 +253,13 @@ def with_damage(plan: Plan, kinds: tuple[str, ...]) -> Plan:
     random = Random(f"{plan.seed} damage")
     kept_ms = random.choice((0, 1_500, 3_000, 3_000))
     faults = [fault for fault in plan.faults if fault.at_ms < kept_ms]
+    drawn = random.choices(kinds, k=random.choice((1, 2, 2, 3)))
+    if "quorum" in drawn:  # the operator does nothing else meanwhile, and starts no controller before it is time
+        faults = []
     at_ms = 300
-    for _ in range(random.choice((1, 2, 2, 3))):
+    for kind in drawn:
         at_ms += random.choice(_PAUSES_MS)
-        for pause_ms, step, choice in scripts.draw_script(random, random.choice(kinds)):
+        for pause_ms, step, choice in scripts.draw_script(random, kind):
             at_ms += pause_ms
             faults.append(Fault(at_ms, step, choice))
     faults.sort(key=lambda fault: fault.at_ms)

@@ -11,6 +11,7 @@ from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches
 from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
 from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.damage.lost_quorum import lose_quorum, recover, start_old_controllers
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
 
 _TRIES: Final = 5
@@ -57,6 +58,12 @@ def _kill_controllers(world: ClusterWorld) -> None:
 def start_one(world: ClusterWorld, random: Random) -> None:
     if down := [node for node in world.nodes if not node.running]:
         random.choice(down).start()
+
+
+def start_brokers(world: ClusterWorld, _: Random) -> None:
+    for node in world.brokers.values():
+        if not node.running:
+            node.start()
 
 
 def start_all(world: ClusterWorld, random: Random) -> None:
@@ -144,6 +151,7 @@ def lose_files(world: ClusterWorld, random: Random) -> None:
 
 
 def take_copies(world: ClusterWorld, _: Random) -> None:
+    world.damage.copied_at_offset = world.damage.image.end_offset
     for node in (*world.controllers.values(), *world.brokers.values()):
         world.damage.take_copy(node)
 
@@ -243,4 +251,5 @@ DAMAGE_FAULTS: Final = (
     *(damage_segment, damage_file, lose_files, take_copies, restore_file),
     *(restore_partition, lose_partition, restore_broker, damage_controller, restore_controller),
     *(shift_clock, reset_clocks, churn, isolate_broker, cut_followers_off),
+    *(lose_quorum, start_brokers, start_old_controllers, recover),
 )

@@ -40,6 +40,11 @@ class Injector:
         self.controller_process: Process | None = None  # the last one before the damage: it has not read it
         self.old_copies: dict[str, Files] = {}  # by the name of the node
         self.journals: dict[int, Journal] = {}  # the last one that each controller has opened
+        self.copied_at_offset = 0  # of the metadata, when the old copies were taken
+        self.is_quorum_lost = False
+        """True from the loss of most controllers' folders until `klamm recover`. What they do in between is void."""
+        self.is_quorum_behind = False  # then, all brokers know more than the old copies
+        self.on_recovered: Callable[[MetadataImage], None] = lambda _: None
         self.has_moved_clocks = False
         self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
         """Called with the partition whose segments were damaged or exchanged; None stands for all."""
@@ -114,10 +119,10 @@ class Injector:
             node.disk.overwrite(each, content)
         partition = partition_named_by(path)
         self._hits.add((node.name, partition))
-        if not is_broker:
-            self.controller, self.controller_process = node, node.process
-        elif not is_file or is_segment(path):
+        if is_broker and (not is_file or is_segment(path)):
             self.on_damage(node, partition)
+        elif not is_broker and not self.is_quorum_lost:
+            self.controller, self.controller_process = node, node.process
         return True
 
     # --- the premise -----------------------------------------------------------------------------------------
@@ -159,6 +164,8 @@ class Injector:
 
     def _spares_majority(self, node: ControllerNode) -> bool:
         """The others must have all that this one has promised to keep: Raft does not survive more."""
+        if self.is_quorum_lost:
+            return True
         if self.controller not in (None, node):
             return False
         journals = self.journals

@@ -15,6 +15,7 @@ from klamm.proto.problems_pb2 import ProblemKind
 from simulator.administration import operate
 from simulator.damage.faults import reset_clocks
 from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.damage.lost_quorum import recover
 from simulator.ledger import Place
 from simulator.oracles.sight import problems_of
 from simulator.worlds.cluster import ClusterWorld, ControllerNode
@@ -38,6 +39,7 @@ class Operator:
         """Sets the clocks right, and restarts a damaged controller: that is when it reads its files."""
         self._is_healed = True
         reset_clocks(self._world, Random(0))
+        recover(self._world, Random(0))
         if self._world.damage.controller is not None:
             self._world.damage.controller.kill()
 

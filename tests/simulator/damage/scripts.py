@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from random import Random
 from typing import Final
 
-KINDS: Final = ("segments", "files", "copies", "controllers", "clocks", "absence", "followers")
-DEFAULT_KINDS: Final[tuple[str, ...]] = ("clocks", "followers")
+KINDS: Final = ("segments", "files", "copies", "controllers", "clocks", "absence", "followers", "quorum")
+DEFAULT_KINDS: Final[tuple[str, ...]] = ("controllers", "clocks", "absence", "followers", "quorum")
 """Those of a campaign that names none."""
 SCRUB_SETTINGS: Final[Mapping[str, str]] = {"log.scrub.interval.ms": "2000", "log.scrub.bytes.per.second": str(1 << 30)}
 """With these, the scrub finds all damage within the seconds of a run."""
@@ -91,6 +91,16 @@ def _followers(random: Random) -> list[Step]:
     return [(0, "cut_followers_off"), (random.choice((800, 2_000, 3_500)), "mend")]
 
 
+def _quorum(random: Random) -> list[Step]:
+    """The folders of most controllers are lost or old, under running brokers or while all nodes are down."""
+    before = [(0, "take_copies"), (100, "halt_broker"), (300, "start_all"), (random.choice((300, 1_000)), "calm")]
+    if random.random() < 0.3:
+        return [*before, (0, "halt_all"), (300, "lose_quorum"), (0, "recover"), (0, "start_one"), (400, "start_all")]
+    killed = [(100, "kill_all"), (100, "start_brokers")] if random.random() < 0.3 else []
+    loss = [(0, "lose_quorum"), *killed, (100, "start_old_controllers")]
+    return [*before, *loss, (random.choice((100, 2_500)), "recover"), (0, "start_all")]
+
+
 _SCRIPTS: Final = dict(
-    zip(KINDS, (_segments, _files, _copies, _controllers, _clocks, _absence, _followers), strict=True)
+    zip(KINDS, (_segments, _files, _copies, _controllers, _clocks, _absence, _followers, _quorum), strict=True)
 )

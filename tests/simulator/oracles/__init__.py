@@ -24,7 +24,7 @@ from klamm.proto.errors import CorruptRecordError, KafkaStorageError, KafkaTimeo
 from klamm.proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
 from simulator.ledger import Send
 from simulator.oracles.access_oracle import AccessOracle
-from simulator.oracles.breach import Breach, Findings
+from simulator.oracles.breach import Breach, Findings, Rule
 from simulator.oracles.commit_oracle import CommitOracle
 from simulator.oracles.compaction_oracle import CompactionOracle, Context
 from simulator.oracles.departure_oracle import DepartureOracle
@@ -86,8 +86,8 @@ class Oracles:
             lost_data=self._loss_seen,
             acts_on=self._acts_on,
         )
-        self.raft = RaftOracle(report)
-        self.quorum = QuorumOracle(report, len(world.controllers))
+        self.raft = RaftOracle(self._report_of_quorum)
+        self.quorum = QuorumOracle(self._report_of_quorum, len(world.controllers))
         self.responses = ResponseOracle(report)
         self.groups = GroupOracle(report)
         self.promises = PromiseOracle(report)
@@ -381,6 +381,16 @@ class Oracles:
     def _is_promised(self, partition: TopicIdPartition, at_s: float) -> bool:
         """True if clients' answers from this time are binding: no leader deposed by an unclean election gave them."""
         return at_s > self.unclean_elections.get(partition, float("-inf")) + _LATE_S
+
+    def _report_of_quorum(self, rule: Rule, text: str) -> None:
+        if not self.world.damage.is_quorum_lost:
+            self.findings.report(rule, text)
+
+    def recovered(self, image: MetadataImage) -> None:
+        """`klamm recover` has made a new quorum, with this state."""
+        self.raft = RaftOracle(self._report_of_quorum)
+        self.quorum.begin_again()
+        self.metadata.recovered(image, self.now_s)
 
     def starts(self, node: Node) -> None:
         """A process is about to start."""

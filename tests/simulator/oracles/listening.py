@@ -98,14 +98,15 @@ class _Controllers:
         before = machine.image.end_offset
         response = apply(machine, command, index, term)
         count = machine.image.end_offset - before
-        if count:
+        if count and not self._oracles.world.damage.is_quorum_lost:
             records = [record.SerializeToString(deterministic=True) for record in machine.log._records[-count:]]
             oracles = self._oracles
             oracles.metadata.applied(current_node_id(), command, records, machine.image, oracles.now_s)
         return response
 
     def _restored(self, _: None, machine: MetadataStateMachine, __: bytes) -> None:
-        self._oracles.metadata.restored(current_node_id(), machine.image)
+        if not self._oracles.world.damage.is_quorum_lost:
+            self._oracles.metadata.restored(current_node_id(), machine.image)
 
 
 class _Logs:

@@ -48,6 +48,7 @@ class MetadataOracle:
         self._lost_data = lost_data
         self._acts_on = acts_on
         self._records: list[bytes] = []
+        self._begin_offset = 0  # of `_records`
         self._images: dict[int, MetadataImage] = {}
 
     def applied(
@@ -59,7 +60,7 @@ class MetadataOracle:
         now_s: float,
     ) -> None:
         """A controller has applied a command; `records` end where `image` does."""
-        first = image.end_offset - len(records)
+        first = image.end_offset - len(records) - self._begin_offset
         known = self._records[first : first + len(records)]
         for index, (theirs, record) in enumerate(zip(known, records, strict=False)):
             if theirs != record:
@@ -79,6 +80,13 @@ class MetadataOracle:
         self._images[image.end_offset] = image
         self._on_image(image)
         self._take(old, image, command, now_s)
+
+    def recovered(self, image: MetadataImage, now_s: float) -> None:
+        """`klamm recover` has given the controllers this state, with which the metadata log begins again."""
+        old, self.image = self.image, image
+        self._records, self._begin_offset, self._images = [], image.end_offset, {}
+        self._on_image(image)
+        self._take_topics(old, image, now_s)
 
     def restored(self, controller_id: int, image: MetadataImage) -> None:
         """A controller has restored its state from a snapshot."""

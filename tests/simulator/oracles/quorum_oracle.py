@@ -85,6 +85,10 @@ class QuorumOracle:
         if node_id in self._journals:
             self._damaged.append((node_id, self._journals.pop(node_id)))
 
+    def begin_again(self) -> None:
+        """The folders of all controllers were written anew."""
+        self._journals, self._damaged, self._applied, self._votes = {}, [], {}, {}
+
     def applies(self, node_id: int, index: int, term: int) -> None:
         """A controller is about to apply an entry."""
         journals = (*self._journals.items(), *self._damaged)

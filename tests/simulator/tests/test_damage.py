@@ -66,4 +66,4 @@ def test_damage_changes_no_run_without_it() -> None:
 
 def test_the_scripts_use_every_fault_of_damage() -> None:
     used = {step for kind in KINDS for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
-    assert used - {"calm", "mend", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}
+    assert used - {"calm", "kill_all", "mend", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}

@@ -44,6 +44,7 @@ class DurabilityOracle:
         self._copies = self._damage.copies
         self._copies.is_kept = True
         self._damage.on_damage, self._damage.waits_rightly = self._damaged, self._waits_rightly
+        self._damage.on_recovered = oracles.recovered
         self._last_copies = LastCopyOracle(oracles, hooks)
         self._served = ServedOracle(oracles, hooks)
         self._wholeness = Wholeness(oracles)

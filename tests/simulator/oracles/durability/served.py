@@ -89,7 +89,12 @@ class ServedOracle:
             return None
         shown = {each for each, _ in committed_records(outcome.records, outcome.aborted_transactions, offset)[0]}
         for record in sorted(each for each in scan.records if each.commits is None and each.offset >= offset):
-            is_hidden = record in known.aborted or record in known.undecided.get(record.producer_id, ())
+            is_hidden = record in known.aborted
+            if record in known.undecided.get(record.producer_id, ()):
+                # A marker is written only after the decision. As in Kafka, a restart forgets that it is not committed.
+                own = (each for each in known.appended if each.producer_id == record.producer_id)
+                ends = {each.commits for each in own if each.offset > record.offset}
+                is_hidden = record.offset not in shown if (record.offset in shown) in ends else True
             if is_hidden == (record.offset in shown):
                 return f"showed {record}, which is aborted or undecided" if is_hidden else f"hid {record} as aborted"
         return None

@@ -107,7 +107,7 @@ class Health:
     def _is_impaired(self, node: Node) -> bool:
         if node._stop is not None and node._stop.is_set():
             return True
-        if self._world.damage.controller is node:
+        if self._world.damage.controller is node or self._world.damage.is_quorum_lost:
             return True
         if not isinstance(node, BrokerNode) or node.server is None:
             return False
