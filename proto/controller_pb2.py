@@ -18,35 +18,35 @@ from klamm.proto import metadata_pb2 as klamm_dot_proto_dot_metadata__pb2
 from klamm.proto import problems_pb2 as klamm_dot_proto_dot_problems__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/controller.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x19klamm/proto/command.proto\x1a\x1aklamm/proto/metadata.proto\x1a\x1aklamm/proto/problems.proto\"\xe0\x02\n\x0f\x42rokerHeartbeat\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x12\n\nwant_fence\x18\x05 \x01(\x08\x12\x30\n\x0fleaderless_logs\x18( \x03(\x0b\x32\x17.klamm.v1.LeaderlessLog\x12\x19\n\x11reachable_brokers\x18) \x03(\x05\x12\x1b\n\x13unreachable_brokers\x18* \x03(\x05\x12\"\n\x04\x64isk\x18\x06 \x01(\x0b\x32\x14.klamm.v1.BrokerDisk\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\"}\n\rLeaderlessLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12!\n\x03log\x18\x04 \x01(\x0b\x32\x14.klamm.v1.ReplicaLog\x12\x0e\n\x06\x66\x61iled\x18\x05 \x01(\x08\"=\n\x12ReportStallRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"\x15\n\x13ReportStallResponse\"}\n\nBrokerDisk\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x03\x12\x12\n\nfree_bytes\x18\x03 \x01(\x03\x12\"\n\x05state\x18\x04 \x01(\x0e\x32\x13.klamm.v1.DiskState\x12\x0f\n\x07\x63rowded\x18\x05 \x01(\x08\"\xbf\x02\n\x17\x42rokerHeartbeatResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x14\n\x0cis_caught_up\x18\x04 \x01(\x08\x12\x18\n\x10should_shut_down\x18\x05 \x01(\x08\x12\x1a\n\x12session_timeout_ms\x18\x06 \x01(\x05\x12\x14\n\x0c\x66ull_brokers\x18\x07 \x03(\x05\x12)\n\x0b\x63ontrollers\x18\x08 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\x12-\n\rclock_verdict\x18Q \x01(\x0b\x32\x16.klamm.v1.ClockVerdict\"}\n\x15\x46ollowMetadataRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12(\n\x04seen\x18Z \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"n\n\x15\x44\x65scribeQuorumRequest\x12\x18\n\x10without_problems\x18\x64 \x01(\x08\x12\x11\n\tbroker_id\x18Z \x01(\x05\x12(\n\x04seen\x18[ \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"\x9f\x01\n\nQuorumNode\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\x12\x11\n\treachable\x18\x04 \x01(\x08\x12\x15\n\rlog_end_index\x18\x05 \x01(\x03\x12\x0b\n\x03lag\x18\x06 \x01(\x03\x12\x11\n\tis_leader\x18\x07 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x08 \x01(\x0c\"\xa6\x03\n\x16\x44\x65scribeQuorumResponse\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x05 \x01(\x03\x12\x12\n\ncluster_id\x18\x06 \x01(\t\x12#\n\x05nodes\x18\x07 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12\r\n\x05ready\x18\x08 \x01(\x08\x12\r\n\x05voter\x18\t \x01(\x08\x12\x14\n\x0cparticipants\x18\n \x03(\x05\x12\x11\n\tquorum_id\x18\x0b \x01(\t\x12\x11\n\tis_behind\x18Z \x01(\x08\x12#\n\x05\x64isks\x18\x0c \x03(\x0b\x32\x14.klamm.v1.BrokerDisk\x12\'\n\tobservers\x18\r \x03(\x0b\x32\x14.klamm.v1.QuorumNode*O\n\tDiskState\x12\x10\n\x0c\x44ISK_UNKNOWN\x10\x00\x12\x0b\n\x07\x44ISK_OK\x10\x01\x12\x14\n\x10\x44ISK_NEARLY_FULL\x10\x02\x12\r\n\tDISK_FULL\x10\x03\x32\x86\x03\n\nController\x12\x36\n\x06Submit\x12\x11.klamm.v1.Command\x1a\x19.klamm.v1.CommandResponse\x12Q\n\rBrokerSession\x12\x19.klamm.v1.BrokerHeartbeat\x1a!.klamm.v1.BrokerHeartbeatResponse(\x01\x30\x01\x12J\n\x0bReportStall\x12\x1c.klamm.v1.ReportStallRequest\x1a\x1d.klamm.v1.ReportStallResponse\x12L\n\x0e\x46ollowMetadata\x12\x1f.klamm.v1.FollowMetadataRequest\x1a\x17.klamm.v1.MetadataBatch0\x01\x12S\n\x0e\x44\x65scribeQuorum\x12\x1f.klamm.v1.DescribeQuorumRequest\x1a .klamm.v1.DescribeQuorumResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/controller.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x19klamm/proto/command.proto\x1a\x1aklamm/proto/metadata.proto\x1a\x1aklamm/proto/problems.proto\"\xe0\x02\n\x0f\x42rokerHeartbeat\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x12\n\nwant_fence\x18\x05 \x01(\x08\x12\x30\n\x0fleaderless_logs\x18( \x03(\x0b\x32\x17.klamm.v1.LeaderlessLog\x12\x19\n\x11reachable_brokers\x18) \x03(\x05\x12\x1b\n\x13unreachable_brokers\x18* \x03(\x05\x12\"\n\x04\x64isk\x18\x06 \x01(\x0b\x32\x14.klamm.v1.BrokerDisk\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\"\x8e\x01\n\rLeaderlessLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12!\n\x03log\x18\x04 \x01(\x0b\x32\x14.klamm.v1.ReplicaLog\x12\x0e\n\x06\x66\x61iled\x18\x05 \x01(\x08\x12\x0f\n\x07\x64\x61maged\x18\x06 \x01(\x08\"=\n\x12ReportStallRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"\x15\n\x13ReportStallResponse\"}\n\nBrokerDisk\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x03\x12\x12\n\nfree_bytes\x18\x03 \x01(\x03\x12\"\n\x05state\x18\x04 \x01(\x0e\x32\x13.klamm.v1.DiskState\x12\x0f\n\x07\x63rowded\x18\x05 \x01(\x08\"\xbf\x02\n\x17\x42rokerHeartbeatResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x14\n\x0cis_caught_up\x18\x04 \x01(\x08\x12\x18\n\x10should_shut_down\x18\x05 \x01(\x08\x12\x1a\n\x12session_timeout_ms\x18\x06 \x01(\x05\x12\x14\n\x0c\x66ull_brokers\x18\x07 \x03(\x05\x12)\n\x0b\x63ontrollers\x18\x08 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\x12-\n\rclock_verdict\x18Q \x01(\x0b\x32\x16.klamm.v1.ClockVerdict\"}\n\x15\x46ollowMetadataRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12(\n\x04seen\x18Z \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"n\n\x15\x44\x65scribeQuorumRequest\x12\x18\n\x10without_problems\x18\x64 \x01(\x08\x12\x11\n\tbroker_id\x18Z \x01(\x05\x12(\n\x04seen\x18[ \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"\x9f\x01\n\nQuorumNode\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\x12\x11\n\treachable\x18\x04 \x01(\x08\x12\x15\n\rlog_end_index\x18\x05 \x01(\x03\x12\x0b\n\x03lag\x18\x06 \x01(\x03\x12\x11\n\tis_leader\x18\x07 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x08 \x01(\x0c\"\xa6\x03\n\x16\x44\x65scribeQuorumResponse\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x05 \x01(\x03\x12\x12\n\ncluster_id\x18\x06 \x01(\t\x12#\n\x05nodes\x18\x07 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12\r\n\x05ready\x18\x08 \x01(\x08\x12\r\n\x05voter\x18\t \x01(\x08\x12\x14\n\x0cparticipants\x18\n \x03(\x05\x12\x11\n\tquorum_id\x18\x0b \x01(\t\x12\x11\n\tis_behind\x18Z \x01(\x08\x12#\n\x05\x64isks\x18\x0c \x03(\x0b\x32\x14.klamm.v1.BrokerDisk\x12\'\n\tobservers\x18\r \x03(\x0b\x32\x14.klamm.v1.QuorumNode*O\n\tDiskState\x12\x10\n\x0c\x44ISK_UNKNOWN\x10\x00\x12\x0b\n\x07\x44ISK_OK\x10\x01\x12\x14\n\x10\x44ISK_NEARLY_FULL\x10\x02\x12\r\n\tDISK_FULL\x10\x03\x32\x86\x03\n\nController\x12\x36\n\x06Submit\x12\x11.klamm.v1.Command\x1a\x19.klamm.v1.CommandResponse\x12Q\n\rBrokerSession\x12\x19.klamm.v1.BrokerHeartbeat\x1a!.klamm.v1.BrokerHeartbeatResponse(\x01\x30\x01\x12J\n\x0bReportStall\x12\x1c.klamm.v1.ReportStallRequest\x1a\x1d.klamm.v1.ReportStallResponse\x12L\n\x0e\x46ollowMetadata\x12\x1f.klamm.v1.FollowMetadataRequest\x1a\x17.klamm.v1.MetadataBatch0\x01\x12S\n\x0e\x44\x65scribeQuorum\x12\x1f.klamm.v1.DescribeQuorumRequest\x1a .klamm.v1.DescribeQuorumResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.controller_pb2', _globals)
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
-  _globals['_DISKSTATE']._serialized_start=1993
-  _globals['_DISKSTATE']._serialized_end=2072
+  _globals['_DISKSTATE']._serialized_start=2011
+  _globals['_DISKSTATE']._serialized_end=2090
   _globals['_BROKERHEARTBEAT']._serialized_start=151
   _globals['_BROKERHEARTBEAT']._serialized_end=503
-  _globals['_LEADERLESSLOG']._serialized_start=505
-  _globals['_LEADERLESSLOG']._serialized_end=630
-  _globals['_REPORTSTALLREQUEST']._serialized_start=632
-  _globals['_REPORTSTALLREQUEST']._serialized_end=693
-  _globals['_REPORTSTALLRESPONSE']._serialized_start=695
-  _globals['_REPORTSTALLRESPONSE']._serialized_end=716
-  _globals['_BROKERDISK']._serialized_start=718
-  _globals['_BROKERDISK']._serialized_end=843
-  _globals['_BROKERHEARTBEATRESPONSE']._serialized_start=846
-  _globals['_BROKERHEARTBEATRESPONSE']._serialized_end=1165
-  _globals['_FOLLOWMETADATAREQUEST']._serialized_start=1167
-  _globals['_FOLLOWMETADATAREQUEST']._serialized_end=1292
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1294
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1404
-  _globals['_QUORUMNODE']._serialized_start=1407
-  _globals['_QUORUMNODE']._serialized_end=1566
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1569
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=1991
-  _globals['_CONTROLLER']._serialized_start=2075
-  _globals['_CONTROLLER']._serialized_end=2465
+  _globals['_LEADERLESSLOG']._serialized_start=506
+  _globals['_LEADERLESSLOG']._serialized_end=648
+  _globals['_REPORTSTALLREQUEST']._serialized_start=650
+  _globals['_REPORTSTALLREQUEST']._serialized_end=711
+  _globals['_REPORTSTALLRESPONSE']._serialized_start=713
+  _globals['_REPORTSTALLRESPONSE']._serialized_end=734
+  _globals['_BROKERDISK']._serialized_start=736
+  _globals['_BROKERDISK']._serialized_end=861
+  _globals['_BROKERHEARTBEATRESPONSE']._serialized_start=864
+  _globals['_BROKERHEARTBEATRESPONSE']._serialized_end=1183
+  _globals['_FOLLOWMETADATAREQUEST']._serialized_start=1185
+  _globals['_FOLLOWMETADATAREQUEST']._serialized_end=1310
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1312
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1422
+  _globals['_QUORUMNODE']._serialized_start=1425
+  _globals['_QUORUMNODE']._serialized_end=1584
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1587
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=2009
+  _globals['_CONTROLLER']._serialized_start=2093
+  _globals['_CONTROLLER']._serialized_end=2483
 # @@protoc_insertion_point(module_scope)

@@ -121,11 +121,14 @@ class LeaderlessLog(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     LOG_FIELD_NUMBER: _builtins.int
     FAILED_FIELD_NUMBER: _builtins.int
+    DAMAGED_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
     failed: _builtins.bool
     """the log cannot be written to, or could not be created"""
+    damaged: _builtins.bool
+    """some of its records must be repaired, so another replica should lead"""
     @_builtins.property
     def log(self) -> _command_pb2.ReplicaLog: ...
     def __init__(
@@ -136,10 +139,11 @@ class LeaderlessLog(_message.Message):
         leader_epoch: _builtins.int = ...,
         log: _command_pb2.ReplicaLog | None = ...,
         failed: _builtins.bool = ...,
+        damaged: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["log", b"log"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failed", b"failed", "leader_epoch", b"leader_epoch", "log", b"log", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged", b"damaged", "failed", b"failed", "leader_epoch", b"leader_epoch", "log", b"log", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

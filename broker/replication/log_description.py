@@ -65,6 +65,7 @@ class LeaderlessLogs:
             else:
                 describe_log(entry.log, partition.log, partition.high_watermark)
                 entry.failed = partition.log.failure is not None or partition.failing
+                entry.damaged = bool(partition.log.damage)
         self.flush()
 
 

@@ -8,7 +8,8 @@ has not answered, the best log among the others is elected
     else, if no holder has answered      likewise; see best_log.py for holders
     else                                 after `timeout_ms`
 
-The time counts from the last replica that answered. All replicas with the elected log go straight into the ISR.
+The time counts from the last replica that answered. All replicas with the elected log go straight into the ISR. A
+partition whose leader was deposed has been going on without the brokers that are down, and does not wait for them.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ class Leaderless:
     logs: Logs  # of the active replicas that have answered
     waited_ms: int
     away: Logs  # of replicas that have answered, and are not active
-    failed: AbstractSet[BrokerId] = frozenset()  # their logs cannot be written, or have damage
+    failed: AbstractSet[BrokerId] = frozenset()  # their logs cannot be written to
     shunned: AbstractSet[int] = frozenset()  # lead only if no replica with the same log can
     successors: Sequence[BrokerId] = ()  # those that the last leader must give way to
     is_alive: Callable[[BrokerId], bool] = lambda _: False
@@ -85,7 +86,9 @@ class Leaderless:
         choice = self.choose()
         if isinstance(choice, Wait) or not awaited or choice.is_vouched or choice.is_unclean:
             return choice
-        return choice if self.waited_ms >= self.timeout_ms else Wait(Reason.NONE_WHOLE, awaited, self.timeout_ms)
+        if self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
+            return choice
+        return Wait(Reason.NONE_WHOLE, awaited, self.timeout_ms)
 
     def choose(self) -> Choice | Wait:
         """Like `decide`, as if all time limits had passed."""
@@ -102,7 +105,7 @@ class Leaderless:
         }
         committed = max(min(log.high_watermark, agreed[replica]) for replica, log in logs.items())
         whole = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
-        if not whole:
+        if not whole and not partition.evidence.is_deposed:
             wait = self._wait_for_holders()
             if wait.reason is Reason.BETTER_LOG_AWAY or (self.may_be_unclean and self._awaited()):
                 return self._unclean_or(wait)

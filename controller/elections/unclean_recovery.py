@@ -47,6 +47,7 @@ class _Answer(NamedTuple):
     broker_epoch: int
     log: DescribedLog
     has_failed: bool
+    is_damaged: bool
 
 
 @dataclass(slots=True)
@@ -123,7 +124,8 @@ class UncleanRecovery:
         for entry in heartbeat.leaderless_logs:
             vacancy = self._vacancies.get((entry.topic_id, entry.partition))
             if vacancy is not None and vacancy.partition.leader_epoch == entry.leader_epoch:
-                vacancy.answers[broker_id] = _Answer(broker_epoch, DescribedLog.from_message(entry.log), entry.failed)
+                log = DescribedLog.from_message(entry.log)
+                vacancy.answers[broker_id] = _Answer(broker_epoch, log, entry.failed, entry.damaged)
                 vacancy.due_ms = self._due_ms = 0
         if broker_id in self._live.active and self._reachability.reported(
             broker_id, heartbeat.reachable_brokers, heartbeat.unreachable_brokers
@@ -247,12 +249,15 @@ class UncleanRecovery:
         logs: dict[BrokerId, DescribedLog] = {}
         away: dict[BrokerId, DescribedLog] = {}
         failed: set[BrokerId] = set()
+        shunned = self._reachability.unreachable | self._crowded | live.in_maintenance
         for replica in partition.replicas:
             answer = vacancy.answers.get(replica)
             if answer is not None and answer.broker_epoch == live.reporting.get(replica):
                 (logs if replica in live.active else away)[replica] = answer.log
                 if answer.has_failed:
                     failed.add(replica)
+                if answer.is_damaged:
+                    shunned |= {replica}
         successors: list[BrokerId] = []
         last = partition.last_known_leader
         if partition.evidence.is_deposed and last is not None and last in self._reachability.unreachable:
@@ -265,7 +270,7 @@ class UncleanRecovery:
             0,
             away,
             failed,
-            shunned=self._reachability.unreachable | self._crowded | live.in_maintenance,
+            shunned=shunned,
             successors=successors,
             may_be_unclean=config.unclean_leader_election_enable,
             grace_ms=self._grace_ms,

@@ -41,7 +41,9 @@ class ComparedLogs:
         self.commands: list[str] = []  # the kinds of those that were proposed
         self._probes: dict[int, tuple[Sequence[int], Sequence[int]]] = {}
 
-    def answer(self, logs: Mapping[int, pb.ReplicaLog], *, failed: Sequence[int] = ()) -> None:
+    def answer(
+        self, logs: Mapping[int, pb.ReplicaLog], *, failed: Sequence[int] = (), damaged: Sequence[int] = ()
+    ) -> None:
         """Each of these brokers describes that log for all its partitions without a leader."""
         for broker_id, log in logs.items():
             heartbeat = self._heartbeat(broker_id)
@@ -53,6 +55,7 @@ class ComparedLogs:
                         leader_epoch=each.leader_epoch,
                         log=log,
                         failed=broker_id in failed,
+                        damaged=broker_id in damaged,
                     )
             self.recovery.heartbeat(heartbeat)
         self.wait(0)

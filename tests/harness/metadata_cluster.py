@@ -77,6 +77,7 @@ class MetadataCluster:
 
     state: ControllerState = field(default_factory=ControllerState.empty)
     controller_epoch: int = 1
+    decision_version: int = CURRENT
     count: int = 0
     last_command: Command = field(default_factory=Command)
     last_records: tuple[metadata_pb2.MetadataRecord, ...] = ()
@@ -93,7 +94,7 @@ class MetadataCluster:
             time_ms=1_000 + self.count,
             controller_epoch=self.controller_epoch,
             seed=self.count,
-            decision_version=CURRENT,
+            decision_version=self.decision_version,
             **command,
         )
         return self.send(self.last_command)

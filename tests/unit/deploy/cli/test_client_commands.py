@@ -130,6 +130,7 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
         (["partitions", "reassign", "orders", "--brokers", "1,broker-1"], 2, "twice"),
         (["partitions", "reassign", "orders", "--brokers", "1,7"], 1, "there is no broker-7"),
         (["partitions", "reassign"], 2, "--all-topics"),
+        (["partitions", "elect-leaders", "orders", "--leader", "1"], 2, "--election-type unclean"),
         (["partitions", "elect-leaders"], 2, "--all-topic-partitions"),
         (["produce", "orders", "-z", "brotli"], 2, "compression_type"),
         (["produce", "orders", "--acks", "7"], 2, "acks"),

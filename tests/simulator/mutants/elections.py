@@ -1,0 +1,46 @@
+"""Mistakes in elections that compare logs."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.controller.elections.leaderless import Leaderless
+from klamm.controller.elections.unclean_recovery import UncleanRecovery
+from simulator.mutants.mutant import Mutant, rewrite
+
+MUTANTS: Final = (
+    Mutant(
+        "shortest_log_leads",
+        "Of logs with the same history, the shortest one is elected.",
+        "Rule 37, KIP-966: it may lack committed records that the others have.",
+        (37, 3, 19),
+        (
+            rewrite(
+                Leaderless,
+                "_best",
+                ("best = best_log(partition, logs)", "best = min(logs.values(), key=lambda log: log.tip)"),
+            ),
+        ),
+        damage=("copies",),
+    ),
+    Mutant(
+        "every_compared_log_in_sync",
+        "All replicas that have answered go into the ISR, not only those with the best log.",
+        "Rules 37 and 8: the next election may choose one that lacks committed records.",
+        (37, 8, 5, 3, 19),
+        (
+            rewrite(
+                Leaderless, "choose", ("if len(isr) == len(", "if len(isr := (*isr, *(logs.keys() - isr))) == len(")
+            ),
+        ),
+        damage=("copies",),
+    ),
+    Mutant(
+        "logs_described_to_nobody",
+        "The active controller ignores the descriptions of logs.",
+        "Rules 37 and 33: after a restart of all its replicas, a partition never gets a leader.",
+        (33, 0),
+        (rewrite(UncleanRecovery, "heartbeat", ("in heartbeat.leaderless_logs", "in ()")),),
+        prefer=("kills",),
+    ),
+)

@@ -1,0 +1,105 @@
+"""Whole clusters in which logs are compared: after power failures, with old copies, and around a cut-off leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from random import Random
+
+import pytest
+from klamm.cluster.image import PartitionImage
+from simulator.damage.copies import BROKER_FOLDER
+from simulator.faults import image_of, mend
+from simulator.run import run_script
+from simulator.worlds.cluster import BrokerNode, ClusterWorld
+
+pytestmark = pytest.mark.slow
+
+GRACE_S = 2.0
+SETTINGS = {
+    "broker.session.timeout.ms": "1000",
+    "unclean.recovery.grace.ms": f"{GRACE_S * 1000:.0f}",
+    "leader.imbalance.check.interval.seconds": "1",
+}
+
+
+def state_of(world: ClusterWorld) -> PartitionImage:
+    return image_of(world).topics["t"].partitions[0]
+
+
+def segments(world: ClusterWorld, node: BrokerNode) -> list[str]:
+    return world.damage.files(node, "t-0/*.log")
+
+
+async def grown(world: ClusterWorld, count: int) -> None:
+    """Waits until every replica has this many segments."""
+    await world.until(lambda: all(len(segments(world, node)) >= count for node in world.brokers.values()), "logs grow")
+
+
+async def kill_brokers(world: ClusterWorld) -> None:
+    for node in world.brokers.values():
+        node.kill()
+    await world.until(lambda: all(broker.fenced for broker in image_of(world).brokers.values()), "all are fenced")
+
+
+async def start(world: ClusterWorld, broker_ids: Sequence[int]) -> None:
+    """One after the other."""
+    for broker_id in broker_ids:
+        node = world.brokers[broker_id]
+        node.start()
+        await world.until(lambda node=node: node.serving, "a broker serves")  # type: ignore[misc]
+        await asyncio.sleep(0.3)
+
+
+@pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)])
+def test_rule_37_after_a_power_failure_the_disk_that_kept_most_leads(order: Sequence[int]) -> None:
+    async def script(world: ClusterWorld) -> None:
+        await grown(world, 4)
+        await kill_brokers(world)
+        for lost, node in enumerate(world.brokers.values()):
+            del node.disk.files[f"{BROKER_FOLDER}/.klamm_run"]
+            for path in reversed(segments(world, node)[4 - lost :] if lost else ()):
+                assert world.damage.lose(node, path)
+        epoch = state_of(world).leader_epoch
+        await start(world, order)
+        assert (state_of(world).leader, state_of(world).leader_epoch) == (1, epoch + 1)
+
+    assert "short_leader" not in run_script(script, controller_settings=SETTINGS).transcript
+
+
+@pytest.mark.parametrize("is_alone", [False, True], ids=["within the grace", "elected before the others start"])
+def test_rule_37_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool) -> None:
+    async def script(world: ClusterWorld) -> None:
+        await grown(world, 2)
+        for node in world.brokers.values():
+            world.damage.take_copy(node)
+        await grown(world, 4)
+        await kill_brokers(world)
+        old, whole = state_of(world).eligible_leader_replicas[:2]
+        assert world.damage.restore(world.brokers[old], BROKER_FOLDER)
+        await start(world, [old])
+        if is_alone:
+            await asyncio.sleep(GRACE_S)
+        await start(world, [whole, 6 - old - whole])
+        await world.until(lambda: len(state_of(world).isr) == 3, "all are in sync")
+        assert state_of(world).unclean_leader_epoch == -1
+
+    transcript = run_script(script, controller_settings=SETTINGS).transcript
+    assert is_alone or "short_leader" not in transcript
+
+
+def test_rule_38_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None:
+    async def script(world: ClusterWorld) -> None:
+        await grown(world, 2)
+        leader = world.brokers[state_of(world).preferred_leader]
+        for node in world.brokers.values():
+            if node is not leader:
+                world.network.cut(node.host, leader.host)
+        await world.until(lambda: state_of(world).leader not in (None, leader.broker_id), "it gives way", 30)
+        elected = state_of(world)
+        await asyncio.sleep(3)
+        assert (state_of(world).leader_epoch, len(state_of(world).isr)) == (elected.leader_epoch, 2)
+        mend(world, Random(0))
+        await world.until(lambda: state_of(world).leader == leader.broker_id, "it leads again")
+
+    run_script(script, controller_settings=SETTINGS, broker_settings={"replica.lag.time.max.ms": "20000"})
