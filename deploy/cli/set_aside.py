@@ -72,7 +72,7 @@ def export(
     ] = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Print records that were set aside, as `klamm consume --json` does, or append them to a topic."""
+    """Print the records as JSON lines, or append them to a topic."""
     bootstrap_servers = reachable_servers(bootstrap_servers)
     with connected_admin(bootstrap_servers) as admin:
         entry = find_set_aside(admin.list_set_aside(), name)
