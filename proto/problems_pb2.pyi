@@ -48,6 +48,10 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica has missed tombstones or markers, and must copy its log anew"""
+    RECORDS_MISSING: _ProblemKind.ValueType  # 24
+    """a replica's log ends below what it knows to be committed, and waits for a leader"""
+    RECORDS_LOST: _ProblemKind.ValueType  # 25
+    """the same, and the leader does not have those records either"""
     SET_ASIDE: _ProblemKind.ValueType  # 32
     """Notices: they last, and they are no fault.
     records that a replica had to give up are kept in a folder of their own
@@ -101,6 +105,10 @@ LOG_FAILED: ProblemKind.ValueType  # 9
 """a replica takes no records, because its disk has failed a write or a sync"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica has missed tombstones or markers, and must copy its log anew"""
+RECORDS_MISSING: ProblemKind.ValueType  # 24
+"""a replica's log ends below what it knows to be committed, and waits for a leader"""
+RECORDS_LOST: ProblemKind.ValueType  # 25
+"""the same, and the leader does not have those records either"""
 SET_ASIDE: ProblemKind.ValueType  # 32
 """Notices: they last, and they are no fault.
 records that a replica had to give up are kept in a folder of their own

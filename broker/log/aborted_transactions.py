@@ -1,8 +1,8 @@
 """The aborted transactions of one log, for consumers with isolation.level=read_committed (KIP-98).
 
 Each segment with abort markers has an index of them (`segments/transaction_index.py`). Leader and follower add the
-entries when they append the markers. Everything below the recovery point is on disk. After an unclean stop, the entries
-from there on are made again from the batches, together with the state of the producers. So are those of a damaged file.
+entries when they append the markers. An index is made again from the batches if it does not have the checksum that
+memory or the segment's summary has for it, or if a start has to read its segment (rule 40).
 
 Compaction removes the records of aborted transactions, so a compacted segment has no index.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -37,15 +37,21 @@ class IndexSource(NamedTuple):
     path: str
     size: int
     base_offset: int
+    checksums: tuple[int, ...]
 
 
 class AbortedTransactions:
     """One per log. A log without aborted transactions has no file, and nothing to do here."""
 
-    def __init__(self, file_system: FileSystem, directory: str, find_markers: FindMarkers) -> None:
+    def __init__(
+        self, file_system: FileSystem, directory: str, find_markers: FindMarkers, on_rebuilt: Callable[[object], None]
+    ) -> None:
         self._file_system = file_system
         self._directory = directory
         self._find_markers = find_markers
+        self._on_rebuilt = on_rebuilt
+        self.check_rebuilt: Callable[[int], Exception | None] = lambda _: None
+        """Takes the base offset of an index that was rebuilt. Returns an error for readers if it may lack entries."""
         self._indexes: list[TransactionIndex] = []  # in the order of the segments
 
     def __len__(self) -> int:
@@ -76,7 +82,7 @@ class AbortedTransactions:
                 is_last = self._indexes[position].find(start, end, found)
             except CorruptFileError as error:
                 del found[count:]
-                is_last = self._rebuilt(position, error).find(start, end, found)
+                is_last = self._rebuilt(position, error, is_read=True).find(start, end, found)
             if is_last:
                 break
         found.sort(key=attrgetter("first_offset"))
@@ -85,16 +91,44 @@ class AbortedTransactions:
     def sources(self) -> list[IndexSource]:
         """Returns the files, which hold every entry now. :raises OSError: the disk failed."""
         self.write_out()
-        return [IndexSource(self._path(each.base_offset), each.size, each.base_offset) for each in self._indexes]
+        for index in tuple(self._indexes):
+            self.verify(index.base_offset, is_read=True)
+        return [
+            IndexSource(self._path(each.base_offset), each.size, each.base_offset, each.checksums)
+            for each in self._indexes
+        ]
 
-    def _rebuilt(self, position: int, error: CorruptFileError) -> TransactionIndex:
+    def _position_of(self, base_offset: int) -> int | None:
+        position = bisect_left(self._indexes, base_offset, key=_base_offset)
+        is_there = position < len(self._indexes) and self._indexes[position].base_offset == base_offset
+        return position if is_there else None
+
+    def checksum(self, base_offset: int) -> int:
+        """Returns the checksum of a segment's index; 0 if it has none."""
+        position = self._position_of(base_offset)
+        return 0 if position is None else self._indexes[position].checksum
+
+    def verify(self, base_offset: int, *, is_read: bool = False) -> None:
+        """Reads a segment's index again, and rebuilds it if it is damaged. :raises OSError: the disk failed."""
+        position = self._position_of(base_offset)
+        if position is not None:
+            try:
+                self._indexes[position].verify()
+            except CorruptFileError as error:
+                self._rebuilt(position, error, is_read=is_read)
+
+    def _rebuilt(self, position: int, error: CorruptFileError, *, is_read: bool = False) -> TransactionIndex:
         damaged = self._indexes[position]
         logger.warning("log_index_rebuilt path=%s error=%s", self._path(damaged.base_offset), error)
-        damaged.remove()
-        index = self._indexes[position] = self._new(damaged.base_offset)
-        for marker in self._find_markers(damaged.base_offset):
+        index = self._new(damaged.base_offset)
+        for marker in self._find_markers(damaged.base_offset):  # if this fails, the next reader must try again
             index.add(marker)
+        damaged.remove()
+        self._indexes[position] = index
+        self._on_rebuilt(error)
         self._write_if_possible(index)
+        if (doubt := self.check_rebuilt(index.base_offset)) is not None and is_read:
+            raise doubt
         return index
 
     def rebuild(self, base_offset: int) -> None:
@@ -108,10 +142,17 @@ class AbortedTransactions:
 
     def add(self, segment_base_offset: int, marker: AbortMarker) -> None:
         """Adds a transaction whose marker was appended to this segment, unless it is known already."""
+        self.add_all(segment_base_offset, (marker,))
+
+    def add_all(self, segment_base_offset: int, markers: Sequence[AbortMarker]) -> None:
+        """Like `add`, with one write for all."""
+        if not markers:
+            return
         position = bisect_left(self._indexes, segment_base_offset, key=_base_offset)
         if position == len(self._indexes) or self._indexes[position].base_offset != segment_base_offset:
             self._indexes.insert(position, self._new(segment_base_offset))
-        self._indexes[position].add(marker)
+        for marker in markers:
+            self._indexes[position].add(marker)
         self._write_if_possible(self._indexes[position])
 
     def _write_if_possible(self, index: TransactionIndex) -> None:
@@ -153,23 +194,24 @@ class AbortedTransactions:
         """The indexes that must be synced before the recovery point passes their entries."""
         return [index for index in self._indexes if not index.synced]
 
-    def load(self, files: Sequence[int], ends: Mapping[int, int], trusted: int) -> None:
-        """Loads the files with these base offsets. `ends` are the end offsets of the segments by their base offsets;
-        files without a segment are removed. Entries of markers at or after `trusted` are removed too, for the caller to
-        add them again.
+    def load(self, base_offset: int, end_offset: int, checksum: int | None) -> None:
+        """Loads the index of the next segment. `checksum` is from its summary; None if it has none.
 
-        :raises OSError: the disk failed.
+        :raises CorruptFileError: the file is damaged or missing. :raises OSError: the disk failed.
         """
-        for base_offset in files:
-            if base_offset not in ends or base_offset >= trusted:
-                remove_if_present(self._file_system, self._path(base_offset))
-                continue
-            index = self._new(base_offset)
+        if checksum == 0:
+            return
+        index = self._new(base_offset)
+        index.load(end_offset)
+        if checksum not in (None, index.checksum):
+            raise CorruptFileError(
+                f"{self._path(base_offset)} {'has a wrong checksum' if index.size else 'is missing'}"
+            )
+        if index.size:
             self._indexes.append(index)
-            try:
-                index.load(ends[base_offset], trusted)
-            except CorruptFileError as error:
-                index = self._rebuilt(len(self._indexes) - 1, error)
-            if not len(index):
-                index.remove()
-                self._indexes.pop()
+
+    def discard_unloaded(self, base_offsets: Iterable[int]) -> None:
+        """Removes the files of these segments, unless they were loaded. :raises OSError: the disk failed."""
+        for base_offset in base_offsets:
+            if self._position_of(base_offset) is None:
+                remove_if_present(self._file_system, self._path(base_offset))

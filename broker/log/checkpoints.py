@@ -17,12 +17,12 @@ from uuid import UUID
 from ...cluster.process.file_system import (
     FileSystem,
     overwrite_small_file,
-    read_file,
     remove_if_present,
     write_all,
     write_file_atomically,
 )
 from ...proto.identifiers import BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicPartition
+from .checked_file import read_small_file
 from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
 
@@ -33,13 +33,15 @@ CLEANER_CHECKPOINT: Final = "cleaner-offset-checkpoint"
 LEADER_EPOCH_CHECKPOINT: Final = "leader-epoch-checkpoint"
 PARTITION_METADATA: Final = "partition.metadata"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
+TRUNCATION_MARK_MS: Final = 1_000
+"""See `truncation_mark.py`."""
 _VERSION: Final = "0"
+_DIGITS_MAX: Final = 19
 
 
-def write_offsets(file_system: FileSystem, path: str, offsets: Mapping[TopicPartition, Offset]) -> None:
-    """Writes one `topic partition offset` per line."""
-    lines = [f"{topic} {partition} {offset}" for (topic, partition), offset in sorted(offsets.items())]
-    write_file_atomically(file_system, path, _encode_lines(lines))
+def encode_offsets(offsets: Mapping[TopicPartition, Offset]) -> bytes:
+    """Returns a file with one `topic partition offset` per line."""
+    return _encode_lines([f"{topic} {partition} {offset}" for (topic, partition), offset in sorted(offsets.items())])
 
 
 def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Offset]:
@@ -75,6 +77,8 @@ def read_epochs(file_system: FileSystem, path: str) -> list[EpochEntry] | None:
         EpochEntry(LeaderEpoch(_number(path, epoch)), Offset(_number(path, start)))
         for epoch, start in _read_lines(file_system, path, 2)
     ]
+    if entries and entries[-1].epoch >= 2**31:
+        raise CorruptFileError(f"{path}: {entries[-1].epoch} is no leader epoch")
     for before, after in pairwise(entries):
         if after.epoch <= before.epoch or after.start_offset <= before.start_offset:
             raise CorruptFileError(f"{path}: {after} does not follow {before}")
@@ -87,7 +91,7 @@ def _encode_lines(lines: list[str]) -> bytes:
 
 def _read_lines(file_system: FileSystem, path: str, fields: int) -> list[list[str]]:
     try:
-        text = read_file(file_system, path).decode()
+        text = read_small_file(file_system, path).decode()
     except FileNotFoundError:
         return []
     except UnicodeDecodeError as error:
@@ -102,7 +106,7 @@ def _read_lines(file_system: FileSystem, path: str, fields: int) -> list[list[st
 
 
 def _number(path: str, text: str) -> int:
-    if not text.isdecimal() or not text.isascii():
+    if not text.isdecimal() or not text.isascii() or len(text) > _DIGITS_MAX or int(text) >= 2**63:
         raise CorruptFileError(f"{path}: {text[:40]!r} is not a number")
     return int(text)
 
@@ -124,19 +128,30 @@ def write_topic_id(file_system: FileSystem, folder: str, topic_id: TopicId) -> N
     """Writes `partition.metadata`, once and before any other file. So if it is torn, the folder holds no records and
     can be removed. The first flush of the log syncs it.
     """
-    text = f"version: {_VERSION}\ntopic_id: {encode_uuid(topic_id)}"
     descriptor = file_system.open(f"{folder}/{PARTITION_METADATA}", create=True)
     try:
-        write_all(file_system, descriptor, text.encode(), 0)
+        write_all(file_system, descriptor, _encode_topic_id(topic_id), 0)
     finally:
         file_system.close(descriptor)
+
+
+def restore_topic_id(file_system: FileSystem, folder: str, topic_id: TopicId) -> None:
+    """Replaces a damaged `partition.metadata`. It carries the mark of a truncation, in case the old file did."""
+    path = f"{folder}/{PARTITION_METADATA}"
+    write_file_atomically(file_system, path, _encode_topic_id(topic_id))
+    file_system.set_modified(path, TRUNCATION_MARK_MS)
+    file_system.sync_folder(folder)
+
+
+def _encode_topic_id(topic_id: TopicId) -> bytes:
+    return f"version: {_VERSION}\ntopic_id: {encode_uuid(topic_id)}".encode()
 
 
 def read_topic_id(file_system: FileSystem, folder: str) -> TopicId | None:
     """Returns None if there is no file. :raises CorruptFileError: it is torn."""
     path = f"{folder}/{PARTITION_METADATA}"
     try:
-        lines = read_file(file_system, path).decode().splitlines()
+        lines = read_small_file(file_system, path).decode().splitlines()
         version, topic_id = (line.split(": ", 1)[1] for line in lines)
         if version != _VERSION:
             raise CorruptFileError(f"{path} has version {version!r}; only {_VERSION} is known")
@@ -157,11 +172,11 @@ def write_clean_shutdown(file_system: FileSystem, folder: str, broker_epoch: Bro
 def read_clean_shutdown(file_system: FileSystem, folder: str) -> BrokerEpoch | None:
     """Returns the broker epoch in the marker; None if the last stop was not clean, or the marker is unreadable."""
     try:
-        content = json.loads(read_file(file_system, f"{folder}/{CLEAN_SHUTDOWN}"))
+        content = json.loads(read_small_file(file_system, f"{folder}/{CLEAN_SHUTDOWN}"))
         return BrokerEpoch(int(content["brokerEpoch"]))
     except FileNotFoundError:
         return None
-    except (ValueError, KeyError, TypeError):
+    except (CorruptFileError, ValueError, KeyError, TypeError, OverflowError):
         return None
 
 

@@ -48,6 +48,11 @@ class EpochCache:
         """The first offset of the newest epoch."""
         return Offset(self._starts[-1]) if self._starts else None
 
+    @property
+    def latest_entry(self) -> EpochEntry | None:
+        """The newest known epoch with its first offset."""
+        return EpochEntry(self._epochs[-1], self._starts[-1]) if self._epochs else None
+
     def assign(self, epoch: LeaderEpoch, start_offset: Offset) -> bool:
         """Notes that `epoch` begins at `start_offset`. Returns True if that changed anything, which must be written.
 
@@ -96,6 +101,16 @@ class EpochCache:
         index = bisect_right(self._starts, offset)
         following = self._starts[index] if index < len(self._starts) else None
         return (self._epochs[index - 1] if index else None), following
+
+    def between(self, start_offset: int, end_offset: int) -> tuple[EpochEntry, ...]:
+        """Returns the epochs of these offsets. The first entry begins at `start_offset` at the earliest."""
+        first, last = max(bisect_right(self._starts, start_offset) - 1, 0), bisect_left(self._starts, end_offset)
+        if start_offset >= end_offset:
+            return ()
+        return tuple(
+            EpochEntry(self._epochs[index], Offset(max(self._starts[index], start_offset)))
+            for index in range(first, last)
+        )
 
     def truncate_from_end(self, end_offset: Offset) -> bool:
         """Removes every epoch that begins at or after `end_offset`. Returns True if there was one.

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 
 from ...cluster.process.file_system import sync_file
 from ...proto.errors import KafkaStorageError
@@ -82,7 +83,12 @@ class Flusher:
             self._epochs_synced = max(self._epochs_synced, written)
 
     def _sync_epoch_checkpoint(self) -> None:
-        sync_file(self._file_system, f"{self._storage.directory}/{LEADER_EPOCH_CHECKPOINT}")
+        self._sync_if_present(LEADER_EPOCH_CHECKPOINT)
+
+    def _sync_if_present(self, name: str) -> None:
+        """The scrub or the next start rebuilds a small file that somebody has deleted (rule 40)."""
+        with suppress(FileNotFoundError):
+            sync_file(self._file_system, f"{self._storage.directory}/{name}")
 
     def truncated_to(self, offset: int) -> Callable[[], None]:
         """Notes that everything from `offset` on is about to be truncated. Returns a function that undoes this if the
@@ -235,6 +241,6 @@ class Flusher:
             self._sync_epoch_checkpoint()
         self._file_system.sync_folder(directory)
         if not self._own_name_synced:
-            sync_file(self._file_system, f"{directory}/{PARTITION_METADATA}")
+            self._sync_if_present(PARTITION_METADATA)
             self._file_system.sync_folder(directory.rpartition("/")[0])
             self._own_name_synced = True

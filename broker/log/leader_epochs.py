@@ -11,8 +11,9 @@ import logging
 from collections.abc import Sequence
 
 from ...proto.identifiers import LeaderEpoch, Offset
-from .checkpoints import LEADER_EPOCH_CHECKPOINT, overwrite_epochs, write_epochs
+from .checkpoints import LEADER_EPOCH_CHECKPOINT, overwrite_epochs, read_epochs, write_epochs
 from .epoch_cache import EpochCache, EpochEntry
+from .errors import CorruptFileError
 from .flusher import Flusher
 from .log_storage import LogStorage
 
@@ -77,6 +78,17 @@ class LeaderEpochs:
         if self._cache.clear():
             self._write_cut()
         self.latest = None
+
+    def verify(self) -> None:
+        """Reads the checkpoint again, and replaces it if it is damaged (rule 40). :raises OSError: the disk failed."""
+        if self._is_owed:
+            return
+        try:
+            if tuple(read_epochs(self._storage.file_system, self._path) or ()) != self._cache.entries:
+                raise CorruptFileError(f"{self._path} is not what was written")
+        except CorruptFileError as error:
+            self._write(sync=True)
+            self._storage.note_rebuilt(error, "memory")
 
     def _write_cut(self, *, sync: bool = True) -> None:
         try:

@@ -29,6 +29,14 @@ class AppendedBatch(NamedTuple):
     log_append_time_ms: int | None  # None: records keep the producer's timestamps
 
 
+class Shortening(NamedTuple):
+    """Why a log may be shorter than it was before the start."""
+
+    reason: str  # a clause about the log
+    drops_records: bool = False  # recovery has cut off more than a half-written batch
+    uncertain_from: int | None = None  # a leader must confirm the records from here on, whatever the checkpoint says
+
+
 class LogParts(NamedTuple):
     """The parts of a log that was loaded or created; recovery.py makes them."""
 
@@ -41,7 +49,7 @@ class LogParts(NamedTuple):
     log_end_offset: Offset
     recovery_point: Offset
     gaps: OffsetGaps
-    is_cut: bool = False  # recovery removed more than one half-written batch
+    shortening: Shortening | None = None
     epochs_owed: bool = False  # their checkpoint must be written before the next append
     epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync
     start_mark: StartMark | None = None  # None: the log is new

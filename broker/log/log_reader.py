@@ -11,11 +11,12 @@ from functools import partial
 from typing import Final
 
 from ...proto.errors import KafkaStorageError
-from ...proto.identifiers import Offset, TopicPartition
+from ...proto.identifiers import Offset
 from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header
 from .damage import DamagedRange, LogDamage
 from .epoch_cache import EpochCache
 from .errors import CorruptFileError, DamagedBatchError
+from .log_storage import LogStorage
 from .offset_gaps import OffsetGaps
 from .segments.batch_run import Trimmed, trim_run
 from .segments.batch_time import FindFirst
@@ -50,14 +51,15 @@ class LogReader:
 
     def __init__(
         self,
-        topic_partition: TopicPartition,
+        storage: LogStorage,
         segments: SegmentList,
         epoch_cache: EpochCache,
         gaps: OffsetGaps,
         damage: LogDamage,
     ) -> None:
         self._damage = damage
-        self._topic_partition = topic_partition
+        self._storage = storage
+        self._topic_partition = storage.topic_partition
         self._segments = segments
         self._epoch_cache = epoch_cache
         self._gaps = gaps
@@ -238,10 +240,12 @@ class LogReader:
                 raise
             self.rebuild_indexes(segment, str(error))
 
-    def rebuild_indexes(self, segment: Segment, reason: str) -> None:
+    def rebuild_indexes(self, segment: Segment, reason: str, *, was_damaged: bool = True) -> None:
         """Makes both indexes again from the batches. :raises OSError: the disk failed."""
         logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._topic_partition, segment.path, reason)
         segment.rebuild_indexes(self._gaps)
+        if was_damaged:
+            self._storage.note_rebuilt(reason)
 
     def is_reading(self, segment: Segment) -> bool:
         """True if a reader has used this segment lately."""

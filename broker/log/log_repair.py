@@ -143,6 +143,7 @@ class LogRepair:
         log, peer = self._log, piece.peer
         log.truncations += 1
         self._reader.forget_positions()
+        log.segments.containing(damaged.segment).remove_summary()
         if piece.is_compacted:
             is_known = peer.cleaned_by > piece.next_offset
             epoch = LeaderEpoch(peer.cleaned_by_epoch) if is_known else None
@@ -186,7 +187,7 @@ class LogRepair:
         self._log.damage.record(segment, ranges)
         segment.forget_first_timestamp()
         if not segment.is_indexed(piece.records, damaged.position):
-            self._reader.rebuild_indexes(segment, "it was made while batches were damaged")
+            self._reader.rebuild_indexes(segment, "it was made while batches were damaged", was_damaged=False)
         return True
 
     def _append(self, segment: Segment, damaged: DamagedRange, piece: Piece, now_ms: int) -> Segment:
@@ -276,6 +277,7 @@ class LogRepair:
         # The system frees a file when its last descriptor is closed, which can take longer than the loop may wait.
         last = None if file_system.status(old.path) is None else file_system.open(old.path, read_only=True)
         try:
+            old.remove_summary()
             new.rename_files("")
             new.adopt(log.storage.pool)
             log.truncations += 1

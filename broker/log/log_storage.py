@@ -13,6 +13,7 @@ from ...cluster.process.file_system import FileSystem, is_out_of_space
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import TopicPartition
 from .errors import DescriptorsExhaustedError, DiskFullError, lacks_descriptors
+from .rebuilt_files import RebuiltFiles
 from .segments.descriptor_pool import DescriptorPool
 
 logger = logging.getLogger(__name__)
@@ -21,15 +22,21 @@ logger = logging.getLogger(__name__)
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
 
-    __slots__ = ("closed", "directory", "failure", "file_system", "on_failure", "pool", "topic_partition")
+    __slots__ = ("closed", "directory", "failure", "file_system", "on_failure", "pool", "rebuilt", "topic_partition")
 
     def __init__(
-        self, topic_partition: TopicPartition, directory: str, file_system: FileSystem, pool: DescriptorPool
+        self,
+        topic_partition: TopicPartition,
+        directory: str,
+        file_system: FileSystem,
+        pool: DescriptorPool,
+        rebuilt: RebuiltFiles | None = None,
     ) -> None:
         self.topic_partition = topic_partition
         self.directory = directory
         self.file_system = file_system
         self.pool = pool
+        self.rebuilt = rebuilt or RebuiltFiles()
         self.failure: str | None = None
         self.closed = False
         self.on_failure: Callable[[TopicPartition], None] | None = None
@@ -40,6 +47,10 @@ class LogStorage:
         self.failure = reason
         if self.on_failure is not None:
             self.on_failure(self.topic_partition)
+
+    def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
+        """Tells the status of a small file of this log that is made again; see `RebuiltFiles.note`."""
+        self.rebuilt.note(self.topic_partition, damage, source)
 
     def failed(self) -> KafkaStorageError:
         """The error for callers of a log that has failed."""

@@ -53,6 +53,7 @@ from .segment_roller import SegmentRoller
 from .segments.batch_time import FindFirst, first_record_at
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
 from .segments.segment_list import SegmentList
+from .small_files import SmallFiles
 from .start_mark import StartMark
 
 logger = logging.getLogger(__name__)
@@ -80,7 +81,8 @@ class PartitionLog:
         self.start_mark = parts.start_mark or StartMark(storage.file_system, storage.directory)
         self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
         self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
-        self.is_cut = parts.is_cut
+        self.shortening = parts.shortening
+        self.is_cut = parts.shortening is not None
         # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
         # the log end up to it were committed, and only other replicas can have them (rule 40).
         self.missing_up_to = Offset(0)
@@ -106,7 +108,7 @@ class PartitionLog:
         self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
         self._segments = parts.segments
         self._gaps = parts.gaps
-        self._reader = LogReader(self.topic_partition, parts.segments, parts.epoch_cache, parts.gaps, self.damage)
+        self._reader = LogReader(storage, parts.segments, parts.epoch_cache, parts.gaps, self.damage)
         self._snapshots = parts.snapshots
         self._old_segments = OldSegments(storage, parts.segments, self._reader, parts.snapshots, parts.aborted)
         self._roller = SegmentRoller(storage, parts.segments, parts.snapshots)
@@ -116,6 +118,9 @@ class PartitionLog:
         if parts.epochs_unsynced:
             self._flusher.epochs_written(synced=False)
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self._flusher, is_owed=parts.epochs_owed)
+        self.small_files = SmallFiles(
+            storage, topic_id, parts, self.damage, self._reader, self._epochs, self.removal_marks
+        )
         self._flush_at = self._next_flush_offset()
         # Steps that failed with the disk and must be repeated, though the log in memory looks as if they were done.
         self._owes_log_start = False  # write the log start to a checkpoint
@@ -229,6 +234,8 @@ class PartitionLog:
             raise self.storage.failed()
         segment = self._segments.active
         try:
+            if segment.indexes_unloaded:
+                self._reader.load_indexes(segment)
             if leader_epoch != self._epochs.latest:
                 self._epochs.assign(leader_epoch, base_offset)
             if segment.must_roll(size, max_timestamp, last_offset, now_ms, self.config):
@@ -311,6 +318,8 @@ class PartitionLog:
         begin = end = 0
         run: list[RecordBatchHeader] = []
         try:
+            if self._segments.active.indexes_unloaded:
+                self._reader.load_indexes(self._segments.active)
             if has_gap or (gaps and any(map(lacks_records, headers))):
                 self.producer_states.batch_missing()
                 last = headers[-1]
@@ -393,7 +402,10 @@ class PartitionLog:
             # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
             storage = self.storage
             storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
+        old = self._segments.active
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
+        if not to_delete:
+            self.small_files.summarize(old)
         self._want_flush()
         return segment
 
@@ -488,10 +500,15 @@ class PartitionLog:
             raise self.storage.error("look-up by timestamp failed", error) from error
 
     def check_indexes(self, segment: Segment, *, is_wrong: bool) -> None:
-        """For the scrub, which has compared the offset index with the batches. :raises OSError: the disk failed."""
+        """For the scrub, which has compared the offset index with the batches. Checks the other small files of the
+        segment too (rule 40).
+
+        :raises OSError: the disk failed.
+        """
         if is_wrong:
-            self._reader.rebuild_indexes(segment, "it does not fit the batches")
+            self._reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
             segment.maybe_write_indexes(final=segment is not self._segments.active)
+        self.small_files.check(segment)
         if segment is not self._segments.active and not self._reader.is_reading(segment):
             segment.unload_indexes()
 
@@ -746,11 +763,22 @@ class PartitionLog:
         if self.damage:
             return False
         new.adopt(self.storage.pool)
-        return await self._old_segments.replace(old, new)
+        is_replaced = await self._old_segments.replace(old, new)
+        if is_replaced and not self.closed and not new.removed and new is not self._segments.active:
+            self.small_files.summarize(new)
+        return is_replaced
 
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
         return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
+
+    def restore_topic_id(self, topic_id: TopicId) -> None:
+        """Corrects an id that was read from a damaged file. :raises KafkaStorageError: the disk failed."""
+        try:
+            self.small_files.restore_topic_id(topic_id)
+        except OSError as error:
+            raise self.storage.error("cannot write the topic id", error) from error
+        self.topic_id = topic_id
 
     # -- flush and close
 
@@ -825,6 +853,7 @@ class PartitionLog:
                 self._snapshots.write_last(self.producer_states, self.log_end_offset)
                 self._old_segments.sync_names()
                 self._flusher.flush_now(self.log_end_offset)
+                self.small_files.summarize_all(self._segments.ends(self.log_end_offset))
         except OSError as error:
             raise KafkaStorageError(f"{self.topic_partition}: closing failed: {error}") from error
         finally:

@@ -14,15 +14,16 @@ from bisect import bisect_right, insort
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from ...cluster.process.file_system import FileSystem, is_out_of_space, read_file, remove_if_present, write_all
+from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
 from ...proto.identifiers import Offset
 from ...proto.records.batch import RecordBatchHeader
 from ...proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
+from .checked_file import read_small_file
 from .errors import CorruptFileError
 from .offset_gaps import lacks_records
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
-from .segments.segment import DELETED_SUFFIX, Segment, file_name
+from .segments.segment import DELETED_SUFFIX, file_name
 from .segments.segment_list import SegmentList
 
 logger = logging.getLogger(__name__)
@@ -41,8 +42,11 @@ _WITHIN_MAX: Final = 16
 class ProducerSnapshots:
     """The files, by offset."""
 
-    def __init__(self, file_system: FileSystem, folder: str, offsets: list[int]) -> None:
+    def __init__(
+        self, file_system: FileSystem, folder: str, offsets: list[int], on_rebuilt: Callable[[object], None]
+    ) -> None:
         self._file_system = file_system
+        self._on_rebuilt = on_rebuilt
         self._folder = folder
         self._offsets = sorted(offsets)
         self._unsynced: set[int] = set()
@@ -120,17 +124,31 @@ class ProducerSnapshots:
             offset = self._offsets[-1]
             if offset < start_offset:
                 break
-            if offset <= end_offset and (states := self._read(offset)) is not None:
+            if offset > end_offset:
+                self.remove_between(offset, offset + 1)
+            elif (states := self._read(offset)) is not None:
                 return states
-            self._offsets.pop()
-            remove_if_present(self._file_system, self.path(offset))
         return ProducerStates(Offset(start_offset))
 
+    def read_latest(self, start_offset: int, end_offset: int) -> ProducerStates:
+        """Like `load_latest`, but keeps the snapshots past `end_offset`."""
+        earlier = map(self._read, [each for each in reversed(self._offsets) if start_offset <= each <= end_offset])
+        return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
+
+    def verify(self, offset: int) -> None:
+        """Removes the snapshot at `offset`, if there is one and it is damaged. :raises OSError: the disk failed."""
+        if offset in self._offsets:
+            self._read(offset)
+
     def _read(self, offset: int) -> ProducerStates | None:
+        """Removes a damaged snapshot. The state at its offset then comes from an earlier one and the batches."""
+        path = self.path(offset)
         try:
-            return ProducerStates.decode(read_file(self._file_system, self.path(offset)), Offset(offset))
-        except CorruptFileError as error:
-            logger.warning("producer_snapshot_corrupt path=%s error=%s", self.path(offset), error)
+            return ProducerStates.decode(read_small_file(self._file_system, path), Offset(offset))
+        except (CorruptFileError, FileNotFoundError) as error:
+            logger.warning("producer_snapshot_corrupt path=%s error=%s", path, error)
+            self._on_rebuilt(f"{path} is damaged or missing")
+            self.remove_between(offset, offset + 1)
             return None
 
     def state_at(
@@ -162,7 +180,10 @@ class ProducerSnapshots:
                 self.due_in -= header.size_bytes + self.batch_weight
                 if header.base_offset != expected or lacks_records(header):
                     states.batch_missing()  # compaction removed it after its producer was forgotten
-                if header.producer_id >= 0 and (aborted := _replayed(states, segment, position, header)) is not None:
+                if (
+                    header.producer_id >= 0
+                    and (aborted := replay_batch(states, segment.pread, position, header)) is not None
+                ):
                     on_abort(segment.base_offset, aborted)
                 expected = header.next_offset
         if expected != end_offset:
@@ -175,14 +196,13 @@ class ProducerSnapshots:
         and those since the latest snapshot before it.
         """
         first = segments.base_offset
-        earlier = map(self._read, [offset for offset in reversed(self._offsets) if first <= offset <= base_offset])
-        states = next((states for states in earlier if states is not None), ProducerStates(first))
+        states = self.read_latest(first, base_offset)
         for segment in segments.from_offset(states.end_offset):
             if segment.base_offset > base_offset:
                 break
             for position, header in segment.headers():
                 if header.producer_id >= 0 and header.base_offset >= states.end_offset:
-                    aborted = _replayed(states, segment, position, header)
+                    aborted = replay_batch(states, segment.pread, position, header)
                     if aborted is not None and segment.base_offset == base_offset:
                         yield aborted
 
@@ -223,12 +243,14 @@ class ProducerSnapshots:
             remove_if_present(self._file_system, self.path(offset))
 
 
-def _replayed(states: ProducerStates, segment: Segment, position: int, header: RecordBatchHeader) -> AbortMarker | None:
+def replay_batch(
+    states: ProducerStates, pread: Callable[[int, int], bytes], position: int, header: RecordBatchHeader
+) -> AbortMarker | None:
     """Records a producer's batch that is in the log. Returns the aborted transaction that it ends."""
     if not header.is_control:
         states.record(header, header.base_offset, header.max_timestamp)
         return None
-    batch = segment.pread(position, header.size_bytes) if header.size_bytes <= MARKER_BYTES_MAX else b""
+    batch = pread(position, header.size_bytes) if header.size_bytes <= MARKER_BYTES_MAX else b""
     return states.record_marker(header, header.base_offset, read_marker(batch, header))
 
 

@@ -1,50 +1,59 @@
-"""Opens a log from disk, whatever state a crash has left it in, and creates new logs.
+"""Opens a log from disk, whatever state a crash or a failing disk has left it in, and creates new logs.
 
-After a clean stop the files are trusted, and only files that are plainly wrong are rebuilt. After any other stop,
-everything from the recovery point on is in doubt (rule 18). Recovery reads it batch by batch: each must pass its CRC,
-begin where the previous one ended (or later, see `offset_gaps.py`) and carry the leader epoch that the epoch cache has
-for its offset. The log is cut before the first batch that does not. Then the indexes, the producer state and the epoch
-cache are rebuilt from the rest.
+A segment is taken on trust if it was synced, and its summary fits its files (`segments/segment_summary.py`). Every
+other one is read batch by batch, and its small files are rebuilt (rule 40). What is wrong in it is one of two things:
 
-Everything below the recovery point was synced, and recovery does not cut it. An error there means that the disk damaged
-it. `PartitionLog.read` detects that when it reads the batch, and it is fetched from another replica (rule 39).
+    where                                                           what it is            what happens
+    whole batches or segments follow, and no power cut explains it  a damaged range       it is repaired (rule 39)
+    nothing whole follows, or it was not synced before a power cut  the end of the log    the log is cut (rule 18)
+
+A log that was cut may be short, so the broker does not vouch for its logs (rule 19). What is cut off is set aside,
+unless it is only a half-written batch.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+import struct
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
-from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file
-from ...proto.errors import CorruptRecordError, KafkaError
-from ...proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition
-from ...proto.records.batch import HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
+from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
+from ...proto.identifiers import Offset, TopicId, TopicPartition
+from ...proto.records.batch import HEADER_SIZE, parse_header
 from .aborted_transactions import AbortedTransactions
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, write_topic_id
+from .damage import DamagedRange, FoundDamage
 from .epoch_cache import EpochCache, EpochEntry
+from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
 from .errors import CorruptFileError
 from .log_config import LogConfig
-from .log_parts import LogParts
+from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
-from .offset_gaps import OFFSET_GAPS, OffsetGaps
+from .offset_gaps import OffsetGaps
+from .open_transactions import AbortMarker
 from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
+from .rebuilt_files import RebuiltFiles
+from .segment_recovery import ScannedSegment, SegmentRecovery
+from .segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from .segments.descriptor_pool import DescriptorPool
 from .segments.segment import (
     CLEANED_SUFFIX,
     DELETED_SUFFIX,
     INDEX_SUFFIX,
     LOG_SUFFIX,
-    RELATIVE_OFFSET_MAX,
+    SUMMARY_SUFFIX,
     SWAP_SUFFIX,
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
     Segment,
 )
 from .segments.segment_list import SegmentList
+from .segments.segment_summary import read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
 from .truncation_mark import TruncationMark
@@ -54,6 +63,8 @@ logger = logging.getLogger(__name__)
 _OPEN_WHILE_LOADING = 4
 _INDEX_SUFFIXES = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX)
 _LEFTOVER_SUFFIXES = (DELETED_SUFFIX, ".tmp", CLEANED_SUFFIX, SWAP_SUFFIX)
+_EPOCH = struct.Struct(">i")
+_EPOCH_AT = 12
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +76,34 @@ class LogPlace:
     directory: str
 
 
+class Tail(NamedTuple):
+    """What recovery is about to cut off: the first of these segments from `position` on, and the others."""
+
+    segments: Sequence[Segment]
+    position: int
+    first_offset: int
+    end_offset: int
+
+
+class LastRun(NamedTuple):
+    """What the data folder tells about a log, and about the process that had it open."""
+
+    clean: bool = False  # it stopped cleanly
+    recovery_point: Offset = Offset(0)
+    log_start_offset: Offset | None = None
+    kept_power: bool = False  # the machine has run since, so the files have everything that was written
+    had_no_summaries: bool = False  # it was an older version of Klamm
+    deleted_below: int = 0  # a log start that is not certain: it only explains why segments are gone
+    latest_epoch: EpochEntry | None = None
+
+
 def create_log(
-    file_system: FileSystem, pool: DescriptorPool, place: LogPlace, config: LogConfig, now_ms: int
+    file_system: FileSystem,
+    pool: DescriptorPool,
+    place: LogPlace,
+    config: LogConfig,
+    now_ms: int,
+    rebuilt: RebuiltFiles | None = None,
 ) -> PartitionLog:
     """Creates an empty log. The topic id is written first, because a folder without one is not a log (rule 24).
 
@@ -74,15 +111,16 @@ def create_log(
     """
     file_system.make_folder(place.directory)
     write_topic_id(file_system, place.directory, place.topic_id)
+    storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
     segment = Segment(file_system, pool, place.directory, 0, config, now_ms)
     segment.create()
     start = Offset(0)
     rows = SegmentList([segment])
-    snapshots = ProducerSnapshots(file_system, place.directory, [])
-    aborted = AbortedTransactions(file_system, place.directory, partial(snapshots.aborts_in, rows))
+    snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
+    find_markers = partial(snapshots.aborts_in, rows)
+    aborted = AbortedTransactions(file_system, place.directory, find_markers, storage.note_rebuilt)
     gaps = OffsetGaps(file_system, place.directory)
     parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, gaps)
-    storage = LogStorage(place.topic_partition, place.directory, file_system, pool)
     return PartitionLog(storage, place.topic_id, config, parts)
 
 
@@ -91,23 +129,24 @@ def load_log(
     pool: DescriptorPool,
     place: LogPlace,
     config: LogConfig,
+    last_run: LastRun,
     *,
     now_ms: int,
-    clean: bool,
-    recovery_point: Offset,
-    log_start_offset: Offset | None,
+    rebuilt: RebuiltFiles | None = None,
+    set_aside: Callable[[LogPlace, Tail], None] | None = None,
 ) -> PartitionLog:
-    """Opens the log in `place.directory`. `clean`: the last stop was a clean one.
+    """Opens the log in `place.directory`. `set_aside` is called before records are cut off.
 
     :raises OSError: the disk failed.
     """
-    # Several threads load logs, but only the event loop's thread may close files that belong to `pool`.
-    loader = _Loader(file_system, DescriptorPool(_OPEN_WHILE_LOADING), place, config, now_ms)
-    parts = loader.load(clean, recovery_point, log_start_offset)
-    storage = LogStorage(place.topic_partition, place.directory, file_system, pool)
+    storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
+    loader = _Loader(storage, place, config, last_run, now_ms, set_aside)
+    parts = loader.load()
     log = PartitionLog(storage, place.topic_id, config, parts)
     log.damage.load(parts.damage)
     for segment in parts.segments:
+        if segment.summary is None and segment is not parts.segments.active:
+            log.small_files.summarize(segment)
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)
     return log
@@ -115,83 +154,122 @@ def load_log(
 
 class _Loader:
     def __init__(
-        self, file_system: FileSystem, pool: DescriptorPool, place: LogPlace, config: LogConfig, now_ms: int
+        self,
+        storage: LogStorage,
+        place: LogPlace,
+        config: LogConfig,
+        last_run: LastRun,
+        now_ms: int,
+        set_aside: Callable[[LogPlace, Tail], None] | None,
     ) -> None:
-        self._file_system = file_system
-        self._pool = pool
+        self._storage = storage
+        self._file_system = file_system = storage.file_system
+        # Several threads load logs, but only the event loop's thread may close files that belong to the broker's pool.
+        self._pool = DescriptorPool(_OPEN_WHILE_LOADING)
         self._place = place
         self._config = config
+        self._last_run = last_run
         self._now_ms = now_ms
-        self._epochs = EpochCache()
-        self._epochs_known = False  # the checkpoint could be read, so it has the epoch of every batch
-        self._epochs_on_disk: Sequence[EpochEntry] = ()  # its content, without what recovery adds to the cache
-        self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
-        self._end_offset = 0
-        self._is_cut = False
+        self._set_aside = set_aside
+        self._unsynced_from = None if last_run.clean or last_run.kept_power else last_run.recovery_point
         self._mark = TruncationMark(file_system, place.directory)
+        self._was_marked = self._mark.is_left()
+        self._listed = self._list()
+        self._names = self._tidy(self._listed)
         self._gaps = OffsetGaps(file_system, place.directory)
+        if (damage := self._gaps.load(self._names, prefers_copy=not last_run.had_no_summaries)) is not None:
+            storage.note_rebuilt(damage, "its copy")
+        self._checkpoint_damage: CorruptFileError | None = None
+        self._checkpoint = self._read_epochs()
+        self._epochs_on_disk = () if self._checkpoint is None else self._checkpoint.entries
+        self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
+        self._segments = [self._segment(base) for base in _offsets(self._names, LOG_SUFFIX)]
+        self._start_mark = StartMark(file_system, place.directory)
+        self._start = self._find_start()
+        self._end_offset = self._segments[0].base_offset
+        snapshots = _offsets(self._names, SNAPSHOT_SUFFIX)
+        self._was_at = max(snapshots[-1:] + _offsets(self._listed, SUMMARY_SUFFIX)[-1:], default=0)
+        self._snapshots = ProducerSnapshots(file_system, place.directory, snapshots, storage.note_rebuilt)
+        self._aborted = AbortedTransactions(file_system, place.directory, self._aborts_in, storage.note_rebuilt)
+        self._recovery = SegmentRecovery(
+            self._segments,
+            self._snapshots,
+            self._checkpoint,
+            gaps=self._gaps.allowed,
+            log_start_offset=self._start,
+            unsynced_from=self._unsynced_from,
+        )
+        self._runs: list[EpochRun] = []
+        self._scanned: dict[int, ScannedSegment] = {}  # by base offset
+        self._aborts_loaded: set[int] = set()
+        self._shortening: Shortening | None = None
 
-    def load(self, clean: bool, recovery_point: Offset, log_start_offset: Offset | None) -> LogParts:
-        directory = self._place.directory
-        was_marked = self._mark.is_left()
-        found = self._file_system.list_folder(directory)
-        if complete_swaps(self._file_system, directory, found, self._config, self._now_ms):
-            found = self._file_system.list_folder(directory)
-        names = self._tidy(found)
-        if OFFSET_GAPS in names:
-            self._gaps.load()
-        segments = [self._segment(base) for base in _offsets(names, LOG_SUFFIX)]
-        snapshots = ProducerSnapshots(self._file_system, directory, _offsets(names, SNAPSHOT_SUFFIX))
-        start_mark = StartMark(self._file_system, directory)
-        log_start_offset = start_mark.load(names, log_start_offset, segments[0].base_offset if segments else None)
-        self._read_epochs()
-        if not segments:
-            segments = [self._new_segment(log_start_offset or Offset(0))]
-        if not clean:
-            self._recover(segments, recovery_point, log_start_offset or 0)
-        elif not self._trust(segments):
-            clean = False
-            self._recover(segments, Offset(segments[-1].base_offset), log_start_offset or 0)
-        start = Offset(max(log_start_offset or 0, segments[0].base_offset))
+    def load(self) -> LogParts:
+        epochs = self._recover()
+        segments, start, last_run = self._segments, self._start, self._last_run
         if start > self._end_offset:
             # Everything that is left lies below the log start, and must stay hidden.
             logger.warning("log_below_start partition=%s end=%d start=%d", self._name, self._end_offset, start)
             self._remove(segments)
-            segments = [self._new_segment(start)]
+            segments[:] = [self._new_segment(start)]
+            self._shorten(f"it ended at offset {self._end_offset}, below its start")
             self._end_offset = start
-            self._is_cut = True
-        start_mark.loaded(start)
+        self._start_mark.loaded(start)
         end = Offset(self._end_offset)
-        self._settle_epochs(segments, start, end, clean=clean)
-        rows = SegmentList(segments)
-        trusted = end if clean else recovery_point
-        aborted = AbortedTransactions(self._file_system, directory, partial(snapshots.aborts_in, rows))
-        if indexes := _offsets(names, TRANSACTION_INDEX_SUFFIX):
-            aborted.load(indexes, dict(zip((each.base_offset for each in rows), rows.ends(end), strict=True)), trusted)
-        producers = snapshots.state_at(rows, end, trusted, aborted.add)
-        snapshots.keep_only({segment.base_offset for segment in segments})
-        if was_marked:
-            self._sync_from(rows.containing(min(recovery_point, end) - 1).base_offset)
-        self._mark.clear(self._now_ms if was_marked else None)
+        if self._was_at > end:
+            self._shorten(f"there are files for offset {self._was_at}")
+        self._rows = rows = SegmentList(segments)
+        is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
+        cache = self._settle_epochs(epochs, start, end, clean=is_synced)
+        found = tuple(each for scanned in self._scanned.values() for each in scanned.ranges)
+        ranges = [each for each in found if each.end_offset > max(each.first_offset, start)]
+        aborts_unknown = self._settle_aborts(rows, end)
+        producers, unknown_from = self._producers(rows, end, found)
+        self._snapshots.keep_only({segment.base_offset for segment in segments})
+        recovery_point = end if is_synced else min(last_run.recovery_point, end)
+        if self._was_marked or ranges:
+            self._sync_from(rows.containing(recovery_point - 1).base_offset)
+        self._mark.clear(self._now_ms if self._was_marked else None)
         return LogParts(
             rows,
-            self._epochs,
+            cache,
             producers,
-            snapshots,
-            aborted,
+            self._snapshots,
+            self._aborted,
             start,
             end,
-            end if clean else min(recovery_point, end),
+            end if ranges else recovery_point,  # or a later start might take the damage for that of a power cut
             self._gaps,
-            self._is_cut,
+            self._shortening,
             self._epochs_owed,
-            epochs_unsynced=not clean and bool(self._epochs_on_disk),
-            start_mark=start_mark,
+            epochs_unsynced=not is_synced and bool(self._epochs_on_disk),
+            start_mark=self._start_mark,
+            damage=FoundDamage(found, unknown_from, aborts_unknown),
         )
 
     @property
     def _name(self) -> TopicPartition:
         return self._place.topic_partition
+
+    # -- the files
+
+    def _list(self) -> list[str]:
+        directory = self._place.directory
+        found = self._file_system.list_folder(directory)
+        if complete_swaps(self._file_system, directory, found, self._config, self._now_ms):
+            return self._file_system.list_folder(directory)
+        return found
+
+    def _tidy(self, names: Sequence[str]) -> set[str]:
+        """Removes files that were being deleted or were half written, and those of a segment that is gone."""
+        kept = set(names)
+        for name in names:
+            stem, _, _ = name.rpartition(".")
+            is_orphan = name.endswith((*_INDEX_SUFFIXES, SUMMARY_SUFFIX)) and stem + LOG_SUFFIX not in kept
+            if name.endswith(_LEFTOVER_SUFFIXES) or is_orphan:
+                remove_if_present(self._file_system, f"{self._place.directory}/{name}")
+                kept.remove(name)
+        return kept
 
     def _segment(self, base_offset: int) -> Segment:
         segment = Segment(self._file_system, self._pool, self._place.directory, base_offset, self._config, self._now_ms)
@@ -199,233 +277,261 @@ class _Loader:
         segment.size = status.size if status is not None else 0
         return segment
 
-    def _new_segment(self, base_offset: Offset) -> Segment:
+    def _new_segment(self, base_offset: int) -> Segment:
         segment = self._segment(base_offset)
         segment.create()
         segment.size = 0
-        self._end_offset = base_offset
         return segment
 
-    def _tidy(self, names: Sequence[str]) -> list[str]:
-        """Removes files that were being deleted or were half written, and indexes without a log file."""
-        kept = []
-        for name in names:
-            stem, _, _ = name.rpartition(".")
-            is_orphan = name.endswith(_INDEX_SUFFIXES) and stem + LOG_SUFFIX not in names
-            if name.endswith(_LEFTOVER_SUFFIXES) or is_orphan:
-                remove_if_present(self._file_system, f"{self._place.directory}/{name}")
-            else:
-                kept.append(name)
-        return kept
+    def _find_start(self) -> Offset:
+        """Returns the log start. If the first segments are missing, an empty one takes their place."""
+        segments, last_run = self._segments, self._last_run
+        known = self._start_mark.load(
+            self._names, last_run.log_start_offset, segments[0].base_offset if segments else None
+        )
+        if not segments:
+            segments.append(self._new_segment(known or 0))
+        first = segments[0].base_offset
+        # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the folder's checkpoint.
+        starts = [entry.start_offset for entry in self._epochs_on_disk[:1]] + ([] if known is None else [known])
+        start = max(*starts, last_run.deleted_below) if starts else first
+        # Older versions emptied a log and let it begin later without a mark.
+        if start < first and (not last_run.had_no_summaries or any(segment.size for segment in segments)):
+            # A full disk may have its segments deleted before even a mark can be written.
+            is_deleted = any(start <= base < first for base in _offsets(self._listed, LOG_SUFFIX + DELETED_SUFFIX))
+            if not is_deleted or last_run.clean or self._gaps.allowed:
+                segments.insert(0, self._new_segment(start))
+                return Offset(start)
+        return Offset(max(known or 0, first))
 
-    # -- after a clean stop
+    # -- the segments
 
-    def _trust(self, segments: list[Segment]) -> bool:
-        """Accepts the segments as they are, and rebuilds indexes that do not fit. Returns False if the end of the log
-        is torn.
-        """
+    def _recover(self) -> EpochVerdict:
+        """Goes through the segments, cuts the log where it ends, and returns what its epochs are."""
+        segments, tail = self._segments, None
+        for index, segment in enumerate(segments):
+            following = segments[index + 1].base_offset if segment is not segments[-1] else None
+            if self._trust(segment, following):
+                continue
+            if following is None and segment.summary is not None and segment.summary.size == segment.size:
+                following = segment.summary.end_offset
+            found = self._recovery.recover(segment, following)
+            segment.remove_summary(even_if_unknown=self._has(segment.summary_path))
+            self._scanned[segment.base_offset] = found
+            self._end_offset = max([found.end_offset, *(each.end_offset for each in found.ranges)])
+            tail = next((each for each in found.ranges if self._ends_log(segment, each)), None)
+            self._runs += [run for run in found.runs if tail is None or run.position < tail.position]
+            if tail is not None:
+                break
+        epochs = decide_epochs(self._runs, self._checkpoint, self._last_run.latest_epoch, self._unsynced_from)
+        if (run := epochs.cut) is not None:
+            self._cut(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
+        elif tail is not None:
+            self._cut(tail.segment, tail.position, tail.first_offset, tail.reason)
+        for run in epochs.restamped:
+            self._restamp(run)
+        if epochs.doubt_from is not None:
+            self._shorten("the leader epoch of its last batch is in doubt", uncertain_from=epochs.doubt_from)
         for segment in segments:
-            self._check_indexes(segment)
-        last = segments[-1]
-        indexed = last.offset_index.last()
-        expected, position = last.base_offset, 0
+            if segment.base_offset in self._scanned:
+                segment.maybe_write_indexes(final=True)
+        return epochs
+
+    def _has(self, path: str) -> bool:
+        return path.rpartition("/")[2] in self._names
+
+    def _trust(self, segment: Segment, following: int | None) -> bool:
+        """Returns True if a segment need not be read. `following` is the base offset of the next one."""
+        last_run = self._last_run
+        if not last_run.clean and (following is None or following > last_run.recovery_point):
+            return False
         try:
-            for data, at in last.scan(0 if indexed is None else indexed[1]):
-                header = check_batch(data, at)
-                if indexed is not None:
-                    expected, position = header.base_offset, indexed[1]
-                    if header.last_offset != indexed[0]:
-                        raise CorruptRecordError(f"it ends with {header.last_offset}, the index says {indexed[0]}")
-                    indexed = None
-                if not self._gaps.fit(header.base_offset, expected):
-                    raise CorruptRecordError(f"its base offset is {header.base_offset}, not {expected}")
-                expected = header.next_offset
-                position += header.size_bytes
-        except KafkaError as error:
-            logger.warning("log_tail_corrupt partition=%s path=%s error=%s", self._name, last.path, error)
+            if last_run.had_no_summaries and not self._has(segment.summary_path):
+                return self._trust_without_summary(segment, following)
+            if not segment.size and not self._has(segment.summary_path):
+                return False
+            summary = read_summary(self._file_system, segment.summary_path)
+            if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
+                return False
+            if following is None and summary.size < segment.size:  # it is from an earlier stop
+                return False
+            segment.summary = summary
+            self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)
+            self._aborts_loaded.add(segment.base_offset)
+            if summary.size != segment.size:
+                return False
+            segment.offset_index.expect(summary.index_size, summary.index_checksum)
+            segment.time_index.expect(summary.time_index_size, summary.time_index_checksum)
+        except CorruptFileError as error:
+            self._storage.note_rebuilt(error)
             return False
-        if position != last.size:
-            logger.warning("log_tail_torn partition=%s path=%s position=%d", self._name, last.path, position)
-            return False
-        self._end_offset = expected
+        segment.set_largest(summary.largest_timestamp, summary.largest_offset)
+        self._runs += runs_of(summary.epochs, summary.end_offset)
+        self._end_offset = summary.end_offset
         return True
 
-    def _check_indexes(self, segment: Segment, *, newest: bool = False) -> None:
-        try:
-            segment.check_index_ends()
-            segment.load_largest()
-            if newest:
-                segment.check_index_has_newest()
-        except CorruptFileError as error:
-            logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._name, segment.path, error)
-            segment.rebuild_indexes(self._gaps)
-            segment.maybe_write_indexes(final=True)
-
-    # -- after any other stop
-
-    def _recover(self, segments: list[Segment], recovery_point: Offset, log_start_offset: int) -> None:
-        """Scans the log from the segment with the recovery point on, and cuts it at the first error."""
-        first = max((i for i, segment in enumerate(segments) if segment.base_offset <= recovery_point), default=0)
-        for segment in segments[:first]:
-            # If the last of them was rolled right at the recovery point, its indexes were never synced.
-            self._check_indexes(segment, newest=segment is segments[first - 1])
-        expected = segments[first].base_offset
-        for index in range(first, len(segments)):
-            segment = segments[index]
-            flaw = "" if self._may_begin(segment, expected, log_start_offset) else f"base offset is not {expected}"
-            if not flaw:
-                expected, flaw = self._recover_segment(segment)
-            elif index:
-                index -= 1
-            if flaw:
-                self._drop_after(segments, index, flaw)
-                break
-        self._end_offset = expected
-        self._is_cut = self._is_cut or expected < recovery_point
-
-    def _may_begin(self, segment: Segment, expected: int, log_start_offset: int) -> bool:
-        """Segments follow one another without gaps, even if batches do not. After a power cut, a segment may exist
-        while the ones before it are gone. There are two exceptions: nothing is missing below the log start, where
-        retention has deleted segments, and a batch that is too far away for the relative offsets of one segment begins
-        the next.
-        """
-        base_offset = segment.base_offset
-        if base_offset <= expected or base_offset <= log_start_offset:
-            return base_offset >= expected
-        if not self._gaps.allowed:
+    def _trust_without_summary(self, segment: Segment, following: int | None) -> bool:
+        """:raises CorruptFileError: the index of aborted transactions is damaged."""
+        end = self._recovery.end_if_plausible(segment)
+        if end is None or following not in (None, end) or self._checkpoint is None:
             return False
-        first = next((header for _, header in segment.headers()), None)
-        return (
-            first is not None
-            and first.base_offset == base_offset
-            and first.last_offset - expected > RELATIVE_OFFSET_MAX
+        self._aborted.load(segment.base_offset, end, None)
+        self._aborts_loaded.add(segment.base_offset)
+        self._runs += runs_of(self._checkpoint.between(segment.base_offset, end), end)
+        self._end_offset = end
+        return True
+
+    def _ends_log(self, segment: Segment, damage: DamagedRange) -> bool:
+        """True if the log must be cut here, and False for damage inside it."""
+        if damage.first_offset == damage.end_offset:  # nothing whole follows, or these bytes stand for no offset
+            return segment is self._segments[-1] or self._is_unsynced(damage)
+        if damage.end_offset <= self._start or not self._is_unsynced(damage):
+            return False  # a power cut may bring back some of the segments that retention has deleted
+        offsets = None if self._gaps.allowed else range(damage.first_offset, damage.end_offset)
+        return not self._is_bit_flip(segment, damage.position, damage.end_position, offsets)
+
+    def _is_unsynced(self, damage: DamagedRange) -> bool:
+        return self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
+
+    def _is_bit_flip(self, segment: Segment, position: int, end_position: int, offsets: range | None = None) -> bool:
+        size = end_position - position
+        return size <= BATCH_BYTES_MAX and has_flipped_bit(
+            self._recovery.scan_of(segment, None).read(position, size), offsets
         )
 
-    def _drop_after(self, segments: list[Segment], index: int, flaw: str) -> None:
-        dropped = segments[index + 1 :]
-        self._is_cut = self._is_cut or bool(dropped)
-        logger.warning(
-            "log_cut_by_recovery partition=%s path=%s size=%d segments_dropped=%d reason=%s",
-            self._name,
-            segments[index].path,
-            segments[index].size,
-            len(dropped),
-            flaw,
-        )
-        self._remove(dropped)
-        del segments[index + 1 :]
+    def _restamp(self, run: EpochRun) -> None:
+        """Corrects the leader epoch of one batch. Its CRC has shown that the rest is right."""
+        segment = next(each for each in self._segments if each.base_offset == run.segment)
+        write_all(self._file_system, segment.descriptor(), _EPOCH.pack(run.epoch), run.position + _EPOCH_AT)
+        self._file_system.sync(segment.descriptor())
+        damage = f"{segment.path} had a wrong leader epoch in the batch at offset {run.base_offset}"
+        self._storage.note_rebuilt(damage, "the other batches and the checkpoint")
 
     # What is cut off must not return after a power cut: old batches might follow new ones then, or lie below the
     # recovery point, where nobody checks them.
+
+    def _cut(self, base_offset: int, position: int, end_offset: int, reason: str) -> None:
+        """Ends the log at this position of the segment with this base offset."""
+        index = next(index for index, each in enumerate(self._segments) if each.base_offset == base_offset)
+        segment, *dropped = self._segments[index:]
+        found = self._scanned[base_offset]
+        logger.warning(
+            "log_cut_by_recovery partition=%s path=%s size=%d segments_dropped=%d reason=%s",
+            *(self._name, segment.path, position, len(dropped), reason),
+        )
+        is_torn = found.end_offset <= end_offset and not any(each.size for each in dropped)
+        is_torn = is_torn and self._is_torn(segment, position)
+        if not is_torn and self._set_aside is not None:
+            reached = max(self._end_offset, self._segments[-1].base_offset)
+            self._set_aside(self._place, Tail(self._segments[index:], position, end_offset, reached))
+        self._shorten(f"it was cut at offset {end_offset} ({reason})", drops_records=not is_torn)
+        self._remove(dropped)
+        del self._segments[index + 1 :]
+        if position < segment.size:
+            self._cut_back(segment, position, end_offset)
+        found.ranges = [each for each in found.ranges if each.first_offset < end_offset]
+        found.aborts = [each for each in found.aborts if each.offset < end_offset]
+        self._end_offset = end_offset
+
+    def _is_torn(self, segment: Segment, position: int) -> bool:
+        """True if the rest is the beginning of a half-written batch, or one that never reached the disk."""
+        rest = self._recovery.scan_of(segment, None).read(position, HEADER_SIZE)
+        if len(rest) < HEADER_SIZE or (not any(rest) and self._unsynced_from is not None):
+            return True
+        is_longer = parse_header(rest).size_bytes > segment.size - position
+        return is_longer and not self._is_bit_flip(segment, position, segment.size)
+
+    def _shorten(self, reason: str, *, drops_records: bool = False, uncertain_from: int | None = None) -> None:
+        if self._shortening is None:
+            self._shortening = Shortening(reason, drops_records)
+        if uncertain_from is not None:
+            self._shortening = self._shortening._replace(uncertain_from=uncertain_from)
 
     def _remove(self, segments: Sequence[Segment]) -> None:
         if segments:
             self._mark.set()
             for segment in reversed(segments):
+                segment.remove_summary(even_if_unknown=True)
                 segment.remove()
+                self._scanned.pop(segment.base_offset, None)
+            self._aborted.remove_between(segments[0].base_offset, segments[-1].base_offset + 1)
             self._file_system.sync_folder(self._place.directory)
 
-    def _cut_back(self, segment: Segment) -> None:
+    def _cut_back(self, segment: Segment, position: int, end_offset: int) -> None:
         self._mark.set()
-        segment.cut_back()
+        segment.cut_at(position, end_offset)
         self._file_system.sync(segment.descriptor())
 
     def _sync_from(self, first_offset: int) -> None:
-        """Syncs all files of the segments from this one on, because a process was killed after it had cut them."""
+        """Syncs all files of the segments from this one on."""
         directory = self._place.directory
         for name in self._file_system.list_folder(directory):
             if name.endswith((LOG_SUFFIX, *_INDEX_SUFFIXES)) and int(name.partition(".")[0]) >= first_offset:
                 sync_file(self._file_system, f"{directory}/{name}")
         self._file_system.sync_folder(directory)
 
-    def _recover_segment(self, segment: Segment) -> tuple[int, str]:
-        """Cuts the file at the first error. Returns the end offset, and a description of the error or ""."""
-        segment.start_indexes()
-        size, expected, flaw = segment.size, segment.base_offset, ""
-        position = 0
-        for data, at in segment.scan():
-            try:
-                header = check_batch(data, at)
-            except KafkaError as error:
-                flaw = str(error)
-                break
-            flaw = self._flaw(header, expected)
-            if flaw:
-                break
-            if header.last_offset - segment.base_offset > RELATIVE_OFFSET_MAX:
-                flaw = "its offset is too far from the segment's"
-                break
-            segment.note(position, header.size_bytes, header.last_offset, header.newest_timestamp)
-            position += header.size_bytes
-            expected = header.next_offset
-        segment.size = position
-        if position < size:
-            flaw = flaw or "it ends early"
-            self._is_cut = self._is_cut or not _is_torn(segment, position, size)
-            self._cut_back(segment)
-        segment.maybe_write_indexes(final=True)
-        return expected, flaw
-
-    def _flaw(self, header: RecordBatchHeader, expected: int) -> str:
-        if not self._gaps.fit(header.base_offset, expected):
-            return f"its base offset is {header.base_offset}, not {expected}"
-        epoch = header.partition_leader_epoch
-        if epoch < 0:
-            return f"its leader epoch is {epoch}"
-        if self._epochs_known:
-            known = self._epochs.epoch_for_offset(header.base_offset)
-            earliest = self._epochs.earliest_epoch
-            if known is None and (earliest is None or epoch > earliest):
-                # Before a checkpoint's first entry only older epochs can be. So this checkpoint is older than the log,
-                # which was emptied since and begins earlier now.
-                self._epochs.clear()
-                self._epochs_known = earliest is None
-                self._epochs.assign(LeaderEpoch(epoch), Offset(expected))
-            elif known is not None and epoch != known:
-                # The checkpoint is written before the first batch of an epoch, so this is damage, or the rest of a
-                # truncation that the crash interrupted.
-                return f"its leader epoch is {epoch}, not {known}"
-            return ""
-        latest = self._epochs.latest_epoch
-        if latest is not None and epoch < latest:
-            return f"its leader epoch is {epoch}, after {latest}"
-        self._epochs.assign(LeaderEpoch(epoch), Offset(expected))
-        return ""
-
     # -- what goes with the batches
 
-    def _read_epochs(self) -> None:
+    def _aborts_in(self, base_offset: int) -> Iterator[AbortMarker]:
+        return self._snapshots.aborts_in(self._rows, base_offset)
+
+    def _settle_aborts(self, rows: SegmentList, end: Offset) -> tuple[int, int] | None:
+        """Replaces the indexes that were not loaded. Returns the offsets where damage may hide abort markers."""
+        unknown: list[int] = []
+        ends = dict(zip((segment.base_offset for segment in rows), rows.ends(end), strict=True))
+        self._aborted.discard_unloaded(_offsets(self._names, TRANSACTION_INDEX_SUFFIX))
+        for base_offset, found in self._scanned.items():
+            if base_offset in self._aborts_loaded:
+                continue
+            self._aborted.add_all(base_offset, found.aborts)
+            if found.aborts_unknown_from is not None and found.aborts_unknown_from < ends[base_offset]:
+                unknown += (found.aborts_unknown_from, ends[base_offset])
+        self._aborted.truncate_to(end)
+        return (min(unknown), max(unknown)) if unknown else None
+
+    def _producers(
+        self, rows: SegmentList, end: Offset, ranges: Sequence[DamagedRange]
+    ) -> tuple[ProducerStates, int | None]:
+        """Returns the state of the producers, and the offset from which damage has kept batches from it."""
+        trusted = end if self._unsynced_from is None else self._unsynced_from
+        if not ranges:
+            return self._snapshots.state_at(rows, end, trusted, self._aborted.add), None
+        states = self._snapshots.load_latest(rows.base_offset, min(max(trusted, rows.base_offset), end))
+        return states, self._recovery.replay_to_end(states, self._segments, end)
+
+    def _read_epochs(self) -> EpochCache | None:
         try:
             entries = read_epochs(self._file_system, f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}")
         except CorruptFileError as error:
-            logger.warning("epoch_checkpoint_rebuilt partition=%s error=%s", self._name, error)
-            return
-        if entries:  # an empty one says nothing: batches below the log start may be left
-            self._epochs = EpochCache(entries)
-            self._epochs_on_disk = self._epochs.entries
-            self._epochs_known = True
+            self._checkpoint_damage = error
+            return None
+        return EpochCache(entries) if entries else None  # an empty one says nothing: batches may be left
 
-    def _settle_epochs(self, segments: Sequence[Segment], start: Offset, end: Offset, *, clean: bool) -> None:
+    def _settle_epochs(self, verdict: EpochVerdict, start: Offset, end: Offset, *, clean: bool) -> EpochCache:
         """Makes the epoch cache match the content of the log. If all records were deleted, the last epoch stays, as it
         does while the log is open. It tells a new leader whether this replica ends with the leader's history (rule 12).
         """
-        known = self._epochs.entries if self._epochs_known else ()
+        cache, path = verdict.cache, f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}"
+        known = cache.entries
         if not known or start < known[0].start_offset:  # the log start was not in a checkpoint yet
-            self._epochs = self._epochs_below(known[0].start_offset if known else end, segments)
+            cache = self._epochs_below(known[0].start_offset if known else end)
             for entry in known:
-                self._epochs.assign(*entry)
-        last = self._epochs.latest_epoch
-        self._epochs.truncate_from_end(end)
-        self._epochs.truncate_from_start(start)
-        if start == end > 0 and self._epochs.latest_epoch is None and last is not None:
-            self._epochs.assign(last, end)
-        entries = self._epochs.entries
+                cache.assign(*entry)
+        last = cache.latest_epoch
+        if not self._runs and (noted := self._last_run.latest_epoch) is not None and noted.start_offset == end:
+            last = noted.epoch if last is None else last
+        cache.truncate_from_end(end)
+        cache.truncate_from_start(start)
+        if start == end > 0 and cache.latest_epoch is None and last is not None:
+            cache.assign(last, end)
+        entries = cache.entries
+        if self._checkpoint_damage is not None or (verdict.is_rebuilt and entries and self._unsynced_from is None):
+            self._storage.note_rebuilt(self._checkpoint_damage or f"{path} is missing or does not fit the batches")
         if clean and entries and entries == self._epochs_on_disk[:-1]:
             # A leader had not appended in its last epoch. The last broker to stop leads everything in that way, and a
             # sync for each log would take most of its start. Another start would remove that epoch again.
             self._epochs_owed = True
-        elif entries != self._epochs_on_disk:
-            path = f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}"
+        elif entries != self._epochs_on_disk or self._checkpoint_damage is not None:
             try:
                 write_epochs(self._file_system, path, entries)
             except OSError as error:
@@ -433,30 +539,29 @@ class _Loader:
                     raise
                 logger.warning("epoch_checkpoint_left_for_later path=%s error=%s", path, error)
                 self._epochs_owed = True
+        return cache
 
-    def _epochs_below(self, limit: int, segments: Sequence[Segment]) -> EpochCache:
-        """Reads the epochs of the batches that begin below `limit` from their headers."""
-        found = EpochCache()
-        for segment in segments:
-            before_end = segment.base_offset
-            for _, header in segment.headers():
-                if header.base_offset >= limit:
-                    return found
-                epoch = header.partition_leader_epoch
-                if epoch != found.latest_epoch and epoch >= 0:
-                    # The epoch of the offsets in a gap is unknown: see `PartitionLog.append_as_follower`.
-                    found.assign(LeaderEpoch(epoch), Offset(before_end))
-                before_end = header.next_offset
-        return found
+    def _epochs_below(self, limit: int) -> EpochCache:
+        """Returns the epochs of the batches that begin below `limit`. A summary lacks those below the log start of its
+        time, so their headers are read.
+        """
+        runs = [run for run in self._runs if run.base_offset < limit]
+        known_from = min(runs[0].after if runs else limit, limit)
+        earlier: list[EpochRun] = []
+        for segment in self._segments:
+            if segment.base_offset < known_from and segment.base_offset not in self._scanned:
+                after = segment.base_offset
+                for _, header in segment.headers():
+                    if header.base_offset >= known_from:
+                        break
+                    epoch = header.partition_leader_epoch
+                    if epoch >= 0 and (not earlier or epoch != earlier[-1].epoch):
+                        earlier.append(EpochRun(epoch, after, header.base_offset, header.next_offset))
+                    after = header.next_offset
+        return epochs_of(earlier + runs)
 
 
-def _is_torn(segment: Segment, position: int, size: int) -> bool:
-    """True if the rest is the beginning of a half-written batch, as kill -9 leaves it."""
-    rest = segment.pread(position, min(HEADER_SIZE, size - position))
-    return len(rest) < HEADER_SIZE or parse_header(rest).size_bytes > size - position
-
-
-def _offsets(names: Sequence[str], suffix: str) -> list[int]:
+def _offsets(names: Iterable[str], suffix: str) -> list[int]:
     return sorted(
         int(stem) for stem in (name.removesuffix(suffix) for name in names if name.endswith(suffix)) if stem.isdecimal()
     )

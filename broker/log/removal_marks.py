@@ -14,9 +14,12 @@ import logging
 import re
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from ...cluster.process.file_system import FileSystem, read_file, write_file_atomically
+from .checked_file import read_small_file
+from .errors import CorruptFileError
 
 logger = logging.getLogger(__name__)
 
@@ -66,6 +69,17 @@ class RemovalMarks:
             logger.warning("removal_marks_unknown folder=%s assumed=%d", self._directory, cleaned_by)
             self.removed_below, self.is_guessed = cleaned_by, True
 
+    def verify(self) -> str | None:
+        """Reads the file again, and replaces it if it is damaged (rule 40). Returns what was damaged, if anything."""
+        if not self._is_stored:
+            return None
+        path = f"{self._directory}/{REMOVAL_MARKS}"
+        with suppress(FileNotFoundError, CorruptFileError):
+            if read_small_file(self._file_system, path) == _encoded(self.removed_below, self.copied_clean_below):
+                return None
+        self._write(self.removed_below, self.copied_clean_below)
+        return f"{path} is damaged or missing"
+
     def store(self) -> None:
         """Writes the file, unless it is there."""
         if not self._is_stored:
@@ -85,12 +99,16 @@ class RemovalMarks:
         self.update(min(self.removed_below, offset), min(self.copied_clean_below, offset))
 
     def _write(self, removed_below: int, copied_clean_below: int) -> None:
-        marks = b"%d %d" % (removed_below, copied_clean_below)
         self._is_stored = False
         path = f"{self._directory}/{REMOVAL_MARKS}"
-        write_file_atomically(self._file_system, path, b"%s %08x\n" % (marks, zlib.crc32(marks)))
+        write_file_atomically(self._file_system, path, _encoded(removed_below, copied_clean_below))
         self._file_system.sync_folder(self._directory)
         self.removed_below, self.copied_clean_below, self._is_stored = removed_below, copied_clean_below, True
+
+
+def _encoded(removed_below: int, copied_clean_below: int) -> bytes:
+    marks = b"%d %d" % (removed_below, copied_clean_below)
+    return b"%s %08x\n" % (marks, zlib.crc32(marks))
 
 
 def _no_limit() -> int:

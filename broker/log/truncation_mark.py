@@ -12,14 +12,11 @@ The mark need not survive a power cut: what has come back then is plain to see f
 from __future__ import annotations
 
 import logging
-from typing import Final
 
 from ...cluster.process.file_system import FileSystem
-from .checkpoints import PARTITION_METADATA
+from .checkpoints import PARTITION_METADATA, TRUNCATION_MARK_MS
 
 logger = logging.getLogger(__name__)
-
-_MARKED_MS: Final = 1_000
 
 
 class TruncationMark:
@@ -33,7 +30,7 @@ class TruncationMark:
     def is_left(self) -> bool:
         """True if the last process has left the mark. :raises OSError: the disk failed."""
         status = self._file_system.status(self._path)
-        return status is not None and status.modified_ms == _MARKED_MS
+        return status is not None and status.modified_ms == TRUNCATION_MARK_MS
 
     def set(self) -> None:
         """To be called before a truncation that is not synced at once."""
@@ -42,7 +39,7 @@ class TruncationMark:
         try:
             status = self._file_system.status(self._path)
             if status is not None:
-                self._file_system.set_modified(self._path, _MARKED_MS)
+                self._file_system.set_modified(self._path, TRUNCATION_MARK_MS)
                 self._before_ms = status.modified_ms
         except OSError as error:  # it matters only if a kill and a power cut follow soon
             logger.warning("truncation_not_marked path=%s error=%s", self._path, error)

@@ -19,7 +19,7 @@ from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
-from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition
+from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
 from ...proto.transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError
@@ -29,6 +29,7 @@ from ..log.log_config import LogConfig
 from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
 from .log_description import LeaderlessLogs
+from .missing_records import MissingRecords
 from .namesakes import WrongTopicIdError, check_namesake, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
@@ -93,6 +94,7 @@ class Partitions:
         self.traffic: Final = Traffic()
         self.leaderless: Final = LeaderlessLogs(self.by_key)
         self.problems: Final = ReplicaProblems(broker_id, clock)
+        self._missing_records = MissingRecords(log_manager, self.problems, clock)
         self._leader_quota = ReplicationQuota(clock)
         self._follower_quota = ReplicationQuota(clock)
         self.streams: Final = ReplicationStreams(
@@ -310,6 +312,7 @@ class Partitions:
             self._log_manager.disk.measure()
             self._log_manager.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
             self.problems.check_failed_logs()
+            self._missing_records.tick()
             if self._unbegun:
                 self._begin_leaderships(now_ms)
             gauge = self.disk_gauge
@@ -460,6 +463,7 @@ class Partitions:
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
                 partition.lead(local.partition, self.clock.monotonic_ms())
+                self._missing_records.check(partition)
             else:
                 self._follow(partition, local.partition)
         except DiskFullError:
@@ -500,6 +504,7 @@ class Partitions:
             return partition
         config = self._config_of(local.topic.name, topic_id_partition.topic_id)
         try:
+            self._log_manager.restore_topic_id(TopicPartition(local.topic.name, key[1]), topic_id_partition.topic_id)
             if check_namesake(self._log_manager, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
             log = self._log_manager.create(
@@ -527,6 +532,7 @@ class Partitions:
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition
         self.repairs.watch(partition)
+        self._missing_records.replica_created(partition)
         return partition
 
     def _remove_deleted(self, local: LocalPartition) -> None:

@@ -98,6 +98,9 @@ class FileSystem(Protocol):
     def boot_id(self) -> str | None:
         """Returns an id that changes with every start of the machine; None if the system has none."""
 
+    def file_id(self, path: str) -> str | None:
+        """Returns an id that a file keeps until it is changed, and that no copy of it has; None if there is no file."""
+
 
 class RealFileSystem:
     """The file system of the operating system."""
@@ -170,6 +173,14 @@ class RealFileSystem:
     def space(self, path: str) -> DiskSpace | None:
         usage = shutil.disk_usage(path)
         return DiskSpace(usage.total, usage.free) if usage.total else None
+
+    def file_id(self, path: str) -> str | None:
+        """The inode may be used again, but no program can set the time of its last change."""
+        try:
+            found = os.stat(path)
+        except FileNotFoundError:
+            return None
+        return f"{found.st_ino}.{found.st_ctime_ns}"
 
     def boot_id(self) -> str | None:
         try:

@@ -27,7 +27,7 @@ WORKER_FOLDER: Final = re.compile(r"worker\.[0-9]+")
 
 _OLDER_FORM: Final = re.compile(r"#\nversion=1\nnode\.id=\d+\ndirectory\.id=[\w-]{22}\n(cluster\.id=\S+\n)?", re.ASCII)
 _KAFKAS: Final = re.compile(r".+-\d+|.+-checkpoint")
-_NO_DATA: Final = re.compile(r"\..*|lost\+found|set-aside-[0-9a-f]{16}|spare-space|(meta|quorum)\.properties\.tmp")
+_NO_DATA: Final = re.compile(r"\..*|lost\+found|set-aside-[0-9a-f]{16}|spare-space|(meta|quorum)\.properties.*\.tmp")
 """Hidden files, what file systems create by themselves, what a controller may leave behind, and a mark that a node
 began to write before its disk was full or it was killed."""
 _NAMES_SHOWN: Final = 3

@@ -59,7 +59,7 @@ groups:
           description: "Acknowledged records may be lost."
 
       - alert: KafkaRecordsUnreadable
-        expr: klamm_broker_problems{kind="unrepairable"} > 0
+        expr: klamm_broker_problems{kind=~"unrepairable|records_lost"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -75,7 +75,7 @@ groups:
           description: "Delete nothing. klamm status says why it waits and what to do."
 
       - alert: KafkaProblemLasts
-        expr: klamm_broker_problems{kind!~"unrepairable|conflict|controllers_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

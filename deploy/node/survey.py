@@ -58,7 +58,8 @@ def survey_brokers(config: BrokerConfig, file_system: FileSystem) -> Iterator[Br
     internal = (offsets_topic_config(config.groups), transactions_topic_config(config.transactions))
     for each in (config, *map(config.of_worker, config.worker_ids)):
         folder = str(each.log_dir)
-        properties = read_meta_properties(file_system, folder)
+        found = read_meta_properties(file_system, folder)
+        properties = None if found is None else found.properties
         if properties is None or properties.cluster_id is None:
             continue
         if properties.node_id != each.node_id:

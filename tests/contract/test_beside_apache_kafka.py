@@ -36,7 +36,7 @@ from harness.log_builder import append, end, write
 from harness.strange_batches import STRANGE
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.recovery import LogPlace, create_log, load_log
+from klamm.broker.log.recovery import LastRun, LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import Offset, ProducerId
@@ -180,10 +180,8 @@ def opened(folder: Path, *, clean: bool) -> PartitionLog:
         DescriptorPool(100),
         place,
         LogConfig(segment_bytes=SEGMENT_BYTES),
+        LastRun(clean, had_no_summaries=True),
         now_ms=0,
-        clean=clean,
-        recovery_point=Offset(0),
-        log_start_offset=None,
     )
 
 

@@ -27,6 +27,7 @@ class _File:
     data: bytearray = field(default_factory=bytearray)
     durable: bytes = b""
     modified_ms: int = 0
+    number: int = 0  # see `file_id`
     locked: bool = False
     bad: BadSectors | None = None
 
@@ -60,6 +61,7 @@ class FakeFileSystem:
         self._open: dict[int, tuple[_File, str]] = {}
         self._next = 100
         self._boots = 1
+        self._numbered = 0
 
     # -- faults
 
@@ -121,7 +123,7 @@ class FakeFileSystem:
     def copy(self) -> FakeFileSystem:
         """The same files and folders on another disk, all synced."""
         other = FakeFileSystem()
-        other.folders = set(self.folders)
+        other.folders, other._numbered = set(self.folders), self._numbered
         for path, file in self.files.items():
             other.files[path] = _File(bytearray(file.data), bytes(file.data), file.modified_ms)
         for folder in self.folders:
@@ -175,6 +177,12 @@ class FakeFileSystem:
 
     def boot_id(self) -> str:
         return f"boot {self._boots}"
+
+    def file_id(self, path: str) -> str | None:
+        file = self.files.get(path)
+        if file is not None and not file.number:
+            file.number = self._numbered = self._numbered + 1
+        return None if file is None else str(file.number)
 
     @property
     def open_count(self) -> int:

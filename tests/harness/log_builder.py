@@ -8,7 +8,7 @@ from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
-from klamm.broker.log.recovery import LogPlace, create_log, load_log
+from klamm.broker.log.recovery import LastRun, LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import batches, check_batch
@@ -33,6 +33,7 @@ def reopened(
     clean: bool = False,
     recovery_point: int = 0,
     log_start_offset: int | None = None,
+    kept_power: bool = False,
 ) -> PartitionLog:
     """The log as the next process opens it."""
     return load_log(
@@ -40,10 +41,10 @@ def reopened(
         DescriptorPool(100),
         PLACE,
         config,
+        LastRun(
+            clean, Offset(recovery_point), None if log_start_offset is None else Offset(log_start_offset), kept_power
+        ),
         now_ms=NOW_MS,
-        clean=clean,
-        recovery_point=Offset(recovery_point),
-        log_start_offset=None if log_start_offset is None else Offset(log_start_offset),
     )
 
 

@@ -20,6 +20,8 @@ from klamm.broker.log.checkpoints import (
     PARTITION_METADATA,
     RECOVERY_POINT_CHECKPOINT,
 )
+from klamm.broker.log.folder.checked_checkpoint import CHECKED_CHECKPOINT
+from klamm.broker.log.folder.meta_properties import META_PROPERTIES_COPY
 from klamm.client import Admin, Consumer, NewTopic
 from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.local import LocalCluster
@@ -169,6 +171,8 @@ def test_index_files(cluster: LocalCluster, alone: AckedRecords, clean: bool, da
 def test_rule_24_a_folder_without_its_topic_id_is_set_aside(cluster: LocalCluster, shared: AckedRecords) -> None:
     cluster.stop_node(1)
     _tear(_folder(cluster, shared) / PARTITION_METADATA, 0.5)
+    for witness in (*_folder(cluster, shared).glob("*.summary"), _data(cluster) / CHECKED_CHECKPOINT):
+        witness.unlink()
     before = {path.name: path.read_bytes() for path in _folder(cluster, shared).glob("*.log")}
     _goes_on(cluster, shared)
     wait_for_isr(cluster, shared.topic_partition.topic, [1, 2])
@@ -210,6 +214,7 @@ def test_damaged_meta_properties(cluster: LocalCluster, alone: AckedRecords) -> 
     cluster.stop_node(1)
     path = _data(cluster) / META_PROPERTIES
     sound = path.read_bytes()
+    (_data(cluster) / META_PROPERTIES_COPY).unlink()
     for content in (b"", b"version=1\nnode.id=one\ndirectory.id=x\n", b"version=9\n", b"\xff\xfe\x00\x01", sound[:30]):
         path.write_bytes(content)
         message = _error_message(_run(cluster.layout.node(1).config_path), code=2)
@@ -226,7 +231,8 @@ def test_rule_19_a_folder_that_lost_its_meta_properties_is_another_disk(
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:  # a last copy would forbid it
         admin.delete_topics([topic for topic in admin.list_topics() if topic.startswith("alone-")])
     cluster.stop_node(1)
-    (_data(cluster) / META_PROPERTIES).unlink()
+    for name in (META_PROPERTIES, META_PROPERTIES_COPY):
+        (_data(cluster) / name).unlink()
     shared.produce(3)
     _goes_on(cluster, shared)
     wait_for_isr(cluster, shared.topic_partition.topic, [1, 2])

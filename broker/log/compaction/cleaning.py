@@ -177,7 +177,7 @@ class Cleaning:
     def _markers(self, sources: Sequence[IndexSource]) -> Iterator[AbortMarker]:
         for source in sources:
             try:
-                yield from scan_index(self._file_system, source.path, source.size)
+                yield from scan_index(self._file_system, source.path, source.size, source.checksums)
             except CorruptFileError as error:
                 raise CorruptRecordError(str(error)) from error
 

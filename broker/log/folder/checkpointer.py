@@ -14,6 +14,8 @@ from typing import Final
 from ....cluster.process.file_system import FileSystem
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
+from ..rebuilt_files import RebuiltFiles
+from .checked_checkpoint import LogFacts
 from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 
 logger = logging.getLogger(__name__)
@@ -28,10 +30,10 @@ _ATTEMPTS: Final = 3
 class Checkpointer:
     """Keeps the files in step with the logs."""
 
-    def __init__(self, logs: LogTable, file_system: FileSystem, folder: str) -> None:
+    def __init__(self, logs: LogTable, file_system: FileSystem, folder: str, rebuilt: RebuiltFiles) -> None:
         self._logs = logs
         self._folder = folder
-        self.files = OffsetCheckpoints(file_system, folder)
+        self.files = OffsetCheckpoints(file_system, folder, rebuilt)
 
     def watch(self, log: PartitionLog) -> None:
         """From now on the log has its checkpoints written when it cannot wait for the next round."""
@@ -67,6 +69,10 @@ class Checkpointer:
             log_starts={log.topic_partition: log.log_start_offset for log in logs},
             high_watermarks=dict(self._logs.noted_high_watermarks),
             cleaned={log.topic_partition: log.cleaned_to for log in logs if log.cleaned_to},
+            facts={
+                log.topic_partition: LogFacts(log.topic_id, log.missing_up_to, log.epoch_cache.latest_entry)
+                for log in logs
+            },
         )
 
     def _write_now(self, log: PartitionLog) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from uuid import uuid4
 
-from ....cluster.process.file_system import FileSystem, read_file, user_of
+from ....cluster.process.file_system import FileSystem, is_out_of_space, read_file, user_of
 from ....cluster.process.folder_owner import LOCK, describe_other_owner
 from ....proto.identifiers import BrokerId
 from ..errors import LogDirectoryError
@@ -35,6 +35,8 @@ class FolderClaim:
         self._file_system = file_system
         self._node_id = node_id
         self._lock: int | None = None
+        self.was_damaged = False  # `meta.properties`; its copy has stood in for it
+        self._to_restore: bytes | None = None  # its content, if the file or the copy does not have it
         # Before the lock: even if it were held for a moment only, an Apache Kafka that is starting would fail.
         self._on_disk = self._look()
         self._properties = self._on_disk or MetaProperties(node_id, uuid4())
@@ -79,8 +81,21 @@ class FolderClaim:
             self.check_cluster(cluster_id)
             self._properties = replace(self._properties, cluster_id=cluster_id)
         if self._properties != self._on_disk:
-            write_meta_properties(self._file_system, self.folder, self._properties)
-            self._on_disk = self._properties
+            write_meta_properties(self._file_system, self.folder, self._properties.encode().encode())
+            self._on_disk, self._to_restore = self._properties, None
+
+    def mend(self) -> None:
+        """Replaces a damaged `meta.properties` or its copy. On a full disk, the next start tries again.
+
+        :raises OSError: the disk failed
+        """
+        if self._to_restore is not None:
+            try:
+                write_meta_properties(self._file_system, self.folder, self._to_restore)
+            except OSError as error:
+                if not is_out_of_space(error):
+                    raise
+            self._to_restore = None
 
     def release(self) -> None:
         """Unlocks the folder. May be called twice."""
@@ -91,7 +106,7 @@ class FolderClaim:
     def _look(self) -> MetaProperties | None:
         """Returns None if the folder has no data of any owner, or lost the file that names this broker."""
         try:
-            found = read_meta_properties(self._file_system, self.folder)
+            found = read_meta_properties(self._file_system, self.folder, self._node_id)
             if found is None:
                 # After the loss of the file, the folder counts as another disk (rule 19).
                 lost = self._file_system.status(f"{self.folder}/{RUN_MARKER}") is not None
@@ -103,12 +118,14 @@ class FolderClaim:
                 return None
         except OSError as error:
             raise self._unusable(error) from error
-        if found.node_id != self._node_id:
+        properties, self.was_damaged = found.properties, found.is_damaged
+        self._to_restore = found.content if found.is_damaged or found.lacks_copy else None
+        if properties.node_id != self._node_id:
             raise LogDirectoryError(
-                f"{self.folder} has the data of broker {found.node_id}, not of broker {self._node_id}; set log.dirs to "
-                "the directory of this broker, or correct node.id"
+                f"{self.folder} has the data of broker {properties.node_id}, not of broker {self._node_id}; set "
+                "log.dirs to the directory of this broker, or correct node.id"
             )
-        return found
+        return properties
 
     def _take_lock(self, *, create: bool) -> None:
         path = f"{self.folder}/{LOCK}"

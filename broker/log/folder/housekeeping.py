@@ -40,6 +40,7 @@ _FULL_DISK_DELAY_MS: Final = 2_000
 """While the disk is full, files are removed this soon, whatever file.delete.delay.ms says."""
 _FULL_DISK_PAUSE_MS: Final = 2_000
 """How often the broker tries to make space while the disk is full."""
+_NEW_LOG_DELAY_MS: Final = 100
 _WORK_MS_MAX: Final = 10
 """How long retention works before it yields to the event loop."""
 
@@ -72,7 +73,8 @@ class LogHousekeeping:
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self.others_lack_space = False  # followers on their disks can delete only what retention has deleted here
-        self._log_went = False  # a log was removed since the last checkpoint
+        self._logs_changed = False  # a log was created or removed since the last checkpoint
+        self._checkpoint_timer: asyncio.TimerHandle | None = None
         self._on_fatal: Callable[[Exception], None] | None = None
 
     def start(self, on_fatal: Callable[[Exception], None] | None = None) -> None:
@@ -90,13 +92,27 @@ class LogHousekeeping:
             if log.config.flush_ms is not None:
                 self._wake.set()
 
+    def created(self, log: PartitionLog) -> None:
+        """Call this when a log was created. A checkpoint follows soon, so that a start notices if the log is gone or
+        has lost its topic id (rule 40). It waits longer if there are many logs, because more may be coming.
+        """
+        self.watch(log)
+        if self._task is not None and self._checkpoint_timer is None:
+            delay_ms = min(_NEW_LOG_DELAY_MS + len(self._logs), self._config.checkpoint_interval_ms)
+            self._checkpoint_timer = asyncio.get_running_loop().call_later(delay_ms / 1000, self._checkpoint_soon)
+
+    def _checkpoint_soon(self) -> None:
+        self._checkpoint_timer = None
+        self._logs_changed = True
+        self._wake.set()
+
     def forget(self, log: PartitionLog) -> None:
         """Call this when a log was removed. A checkpoint follows soon, so that the next start does not miss the log
         (rule 19).
         """
         self._flushed_ms.pop(log, None)
         if self._task is not None:
-            self._log_went = True
+            self._logs_changed = True
             self._wake.set()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
@@ -109,6 +125,8 @@ class LogHousekeeping:
     async def stop(self) -> None:
         """Ends the work, and waits for running flushes."""
         task, self._task = self._task, None
+        if self._checkpoint_timer is not None:
+            self._checkpoint_timer.cancel()
         if task is not None:
             task.cancel()
             await asyncio.gather(task, *self._flushes, return_exceptions=True)
@@ -120,6 +138,7 @@ class LogHousekeeping:
         work: list[tuple[int, Callable[[], Coroutine[Any, Any, object]]]] = [
             (config.producer_id_expiration_check_interval_ms, self._expire_producers),
             (config.retention_check_interval_ms, self.apply_retention),
+            (config.retention_check_interval_ms, self._verify_checkpoints),
             (config.checkpoint_interval_ms, self._checkpoint),
             (config.checkpoint_interval_ms, self.remove_due),
         ]
@@ -135,7 +154,7 @@ class LogHousekeeping:
             except TimeoutError:
                 pass
             self._wake.clear()
-            if self._log_went:
+            if self._logs_changed:
                 await self._write_checkpoints()
             now = self._clock.monotonic_ms()
             self._flush_by_time(now)
@@ -266,6 +285,9 @@ class LogHousekeeping:
             await asyncio.to_thread(self._sync_epochs, logs[first : first + _SYNCS_AT_ONCE])
         await self._write_checkpoints()
 
+    async def _verify_checkpoints(self) -> None:
+        await asyncio.to_thread(self._checkpointer.files.verify)
+
     def _sync_epochs(self, logs: list[PartitionLog]) -> None:
         for log in logs:
             try:
@@ -275,7 +297,7 @@ class LogHousekeeping:
 
     async def _write_checkpoints(self) -> bool:
         """Returns False if they could not be written, although there is space."""
-        self._log_went = False
+        self._logs_changed = False
         try:
             return await self._checkpointer.checkpoint()
         except OSError as error:  # the next round tries again; until then recovery takes longer

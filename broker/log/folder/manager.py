@@ -15,12 +15,15 @@ import os
 import resource
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 from uuid import UUID, uuid4
 
 from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
+from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space, remove_if_present
+from ....cluster.process.folder_owner import META_PROPERTIES
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints import read_clean_shutdown, remove_clean_shutdown, write_clean_shutdown
@@ -30,18 +33,23 @@ from ..errors import DiskFullError, LogDirectoryError
 from ..log_config import UNKNOWN_CONFIG, LogConfig
 from ..log_table import HighWatermarkOf, LogTable
 from ..partition_log import PartitionLog
-from ..recovery import LogPlace, create_log, load_log
+from ..rebuilt_files import RebuiltFiles
+from ..recovery import LastRun, LogPlace, create_log, load_log
 from ..segments.descriptor_pool import DescriptorPool
+from .checked_checkpoint import CHECKED_CHECKPOINT
 from .checkpointer import Checkpointer
 from .claim import FolderClaim
 from .config import LogManagerConfig
+from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
 from .housekeeping import LogHousekeeping
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
-from .run_marker import RunMarker
+from .run_marker import MarkedRun, RunMarker
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
+from .short_logs import ShortLog, find_short_logs
+from .topic_ids import is_damaged_id, settle_topic_id
 
 logger = logging.getLogger(__name__)
 
@@ -81,7 +89,10 @@ class LogManager:
         self.logs: Final = LogTable()
         self._undeleted: set[TopicIdPartition] = set()  # logs to delete whose folders could not be renamed
         self._on_log_failure: OnLogFailure | None = None
-        self.checkpointer = Checkpointer(self.logs, file_system, folder)
+        self.rebuilt: Final = RebuiltFiles()
+        self.short_logs: dict[TopicPartition, ShortLog] = {}
+        """What the start has found, until the replica of that name has been told."""
+        self.checkpointer = Checkpointer(self.logs, file_system, folder, self.rebuilt)
         self.disk = DiskWatch(DiskGauge(config.reserved_bytes), file_system, folder, clock)
         self.set_aside_folders = SetAsideFolders(file_system, folder, clock, self.disk, config.set_aside_bytes_max)
         self._housekeeping = LogHousekeeping(
@@ -130,11 +141,16 @@ class LogManager:
             claim.take()
             if not is_claimed:
                 claim.mark(cluster_id)
+            claim.mend()
             previous_broker_epoch = read_clean_shutdown(file_system, folder)
-            remove_clean_shutdown(file_system, folder)
             run_marker = RunMarker(file_system, folder)
+            marked = run_marker.read()
+            if marked.is_older_version:  # it has changed Kafka's checkpoints, and not this one
+                remove_if_present(file_system, f"{folder}/{CHECKED_CHECKPOINT}")
+            remove_clean_shutdown(file_system, folder)
             # There is no marker while recovery cuts the logs. If it is killed, the next start must not trust them.
-            marked_epoch = run_marker.take()
+            run_marker.take()
+            marked_epoch = marked.broker_epoch
             killed_broker_epoch = marked_epoch if previous_broker_epoch is None else None
             manager = cls(
                 claim,
@@ -145,7 +161,7 @@ class LogManager:
                 previous_broker_epoch,
                 killed_broker_epoch,
             )
-            manager._load(log_config_of or (lambda _: UNKNOWN_CONFIG), on_progress)
+            manager._load(log_config_of or (lambda _: UNKNOWN_CONFIG), on_progress, marked)
             if marked_epoch is not None and (manager.was_clean or manager.killed_broker_epoch is not None):
                 run_marker.write(marked_epoch)
         except BaseException as error:
@@ -223,20 +239,42 @@ class LogManager:
             if self._file_system.is_folder(directory) and not may_be_log(self._file_system, directory):
                 raise FileExistsError(errno.EEXIST, "it has files that are not Klamm's; move it away", directory)
             place = LogPlace(topic_partition, topic_id, directory)
-            log = create_log(self._file_system, self._pool, place, config, self._clock.wall_ms())
+            log = create_log(self._file_system, self._pool, place, config, self._clock.wall_ms(), self.rebuilt)
         except OSError as error:
             what = f"{topic_partition}: cannot create {directory}: {error}"
             if is_out_of_space(error):
                 raise DiskFullError(what, was_tried=True) from error
             raise KafkaStorageError(what) from error
         self._add(log)
-        self._housekeeping.watch(log)
+        self._take_shortage(log)
+        self._housekeeping.created(log)
         return log
+
+    def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId) -> None:
+        """Gives the log of this name the id that the metadata have, if its own is that id with damage. The start
+        cannot tell that of a log that has no summary and is in no checkpoint yet.
+
+        :raises KafkaStorageError: the disk failed.
+        """
+        key = self.logs.key_of(topic_partition)
+        if key is None or not is_damaged_id(key.topic_id, topic_id):
+            return
+        log = self.logs[key]
+        log.restore_topic_id(topic_id)
+        self.logs.add(self.logs.remove(key))
+        self.checkpointer.files.outdate()
+        if (short := self.short_logs.get(topic_partition)) is not None:
+            self.short_logs[topic_partition] = short._replace(topic_id=topic_id)
 
     def _add(self, log: PartitionLog) -> None:
         self.logs.add(log)
         self.checkpointer.watch(log)
         log.storage.on_failure = self._log_failed
+
+    def _take_shortage(self, log: PartitionLog) -> None:
+        short = self.short_logs.get(log.topic_partition)
+        if short is not None and short.topic_id in (None, log.topic_id):
+            log.missing_up_to = short.missing_up_to
 
     def _log_failed(self, topic_partition: TopicPartition) -> None:
         self.run_marker.vouch_for_nothing()
@@ -312,25 +350,32 @@ class LogManager:
 
     # -- start
 
-    def _load(self, log_config_of: Callable[[str], LogConfig], on_progress: OnProgress | None) -> None:
-        known = self.checkpointer.files.read()
+    def _load(
+        self, log_config_of: Callable[[str], LogConfig], on_progress: OnProgress | None, marked: MarkedRun
+    ) -> None:
+        if self._claim.was_damaged:
+            self.rebuilt.note(None, f"{self._folder}/{META_PROPERTIES} is damaged or missing", "its copy")
+        files = self.checkpointer.files
+        known = files.read(clean=self.was_clean)
         self.logs.noted_high_watermarks.update(known.high_watermarks)
-        found, removable = scan_folders(self._file_system, self._folder)
+        found, removable, set_aside = scan_folders(self._file_system, self._folder, partial(self._topic_id_of, known))
         for path in removable:
             self._housekeeping.remove_later(path, 0)
         began_ms, now_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
+        of_all = LastRun(self.was_clean, kept_power=marked.kept_power, had_no_summaries=not files.has_checked_file)
 
         def load(each: FoundLog) -> PartitionLog:
-            name = each.topic_partition
             return load_log(
                 self._file_system,
                 self._pool,
-                LogPlace(name, each.topic_id, each.directory),
-                log_config_of(name.topic),
+                LogPlace(*each),
+                log_config_of(each.topic_partition.topic),
+                _last_run(of_all, known, each),
                 now_ms=now_ms,
-                clean=self.was_clean,
-                recovery_point=known.recovery_points.get(name, Offset(0)),
-                log_start_offset=known.log_starts.get(name),
+                rebuilt=self.rebuilt,
+                set_aside=partial(
+                    set_aside_tail, self._file_system, self._folder, now_ms, self._config.set_aside_bytes_max
+                ),
             )
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
@@ -342,17 +387,20 @@ class LogManager:
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
                     if on_progress is not None:
                         on_progress(number, len(found))
-        for log in self.logs.values():
-            if (committed := known.high_watermarks.get(log.topic_partition, Offset(0))) > log.log_end_offset:
-                log.missing_up_to = committed
         self._take_cleaned(known)
-        self._check_nothing_is_missing(known)
+        self._check_nothing_is_missing(known, set_aside)
         logger.info(
             "logs_loaded folder=%s logs=%d clean=%s took_ms=%d",
             self._folder,
             len(self.logs),
             self.was_clean,
             self._clock.monotonic_ms() - began_ms,
+        )
+
+    def _topic_id_of(self, known: CheckpointedOffsets, directory: str, name: TopicPartition) -> TopicId | None:
+        facts = known.facts.get(name)
+        return settle_topic_id(
+            self._file_system, directory, name, None if facts is None else facts.topic_id, self.rebuilt
         )
 
     def _take_cleaned(self, known: CheckpointedOffsets) -> None:
@@ -363,29 +411,51 @@ class LogManager:
             if key is None:
                 continue
             log = self.logs[key]
-            if cleaned_to <= log.log_end_offset:
+            if cleaned_to <= log.log_end_offset and known.is_about(name, log.topic_id):
                 log.cleaned_to = cleaned_to
             is_void = is_void or not log.cleaned_to
         if is_void:  # before the log grows past that offset again, with records that were never compacted
             self.checkpointer.files.forget_cleaned()
 
-    def _check_nothing_is_missing(self, known: CheckpointedOffsets) -> None:
-        """Rule 19: a marker promises that the logs reach the recovery points in the checkpoint, and that recovery did
-        not have to cut them.
+    def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: list[TopicPartition]) -> None:
+        """Rule 19: a marker promises that the logs are as the checkpoints say, and that recovery did not cut them.
 
         If that is not so, the last stop counts as unclean. Then the controller removes this broker from every ISR, and
-        elects it only if nobody else has the data.
+        elects it only after it has compared the logs.
         """
-        nothing = 0 if self.was_clean else -1  # closing does not sync an empty log, so a power cut may remove it
-        for name, recovery_point in known.recovery_points.items():
-            key = self.logs.key_of(name)
-            end = nothing if key is None else self.logs[key].log_end_offset
-            if end < recovery_point:
-                if self.was_clean or self.killed_broker_epoch is not None:
-                    logger.error("log_is_shorter_than_it_was partition=%s end=%d was=%d", name, end, recovery_point)
-                self.previous_broker_epoch = self.killed_broker_epoch = None
-        if any(log.is_cut for log in self.logs.values()):
-            self.killed_broker_epoch = None
+        self.short_logs = find_short_logs(self.logs, known, set_aside, clean=self.was_clean)
+        is_wiped = self.was_clean and not self.checkpointer.files.has_any_file  # `rm *` leaves the markers
+        if self.short_logs or is_wiped:
+            self.previous_broker_epoch = self.killed_broker_epoch = None
+        noted = self.logs.noted_high_watermarks
+        for log in self.logs.values():
+            self._take_shortage(log)
+            name, shortening = log.topic_partition, log.shortening
+            if not known.is_about(name, log.topic_id):
+                del noted[name]
+            elif name in noted:
+                # Or the records that take the place of missing ones would pass for committed.
+                uncertain_from = None if shortening is None else shortening.uncertain_from
+                noted[name] = min(noted[name], log.log_end_offset if uncertain_from is None else Offset(uncertain_from))
+        if self.short_logs or any(log.damage for log in self.logs.values()):
+            self._checkpoint_findings(known)
+
+    def _checkpoint_findings(self, known: CheckpointedOffsets) -> None:
+        """The checkpoints must not promise more than the logs hold now. They go on naming the logs that are gone."""
+        offsets = self.checkpointer.offsets()
+        gone = [name for name in self.short_logs if name in known.facts and self.logs.key_of(name) is None]
+        nothing = dict.fromkeys(gone, Offset(0))
+        offsets = replace(
+            offsets,
+            recovery_points={**offsets.recovery_points, **nothing},
+            log_starts={**offsets.log_starts, **nothing},
+            facts={**offsets.facts, **{name: known.facts[name] for name in gone}},
+        )
+        try:
+            self.checkpointer.files.write(offsets, self.checkpointer.files.generation)
+        except OSError as error:
+            if not is_out_of_space(error):
+                raise
 
     # -- background
 
@@ -452,6 +522,7 @@ class LogManager:
         if not all_closed:
             self.run_marker.vouch_for_nothing()
         try:
+            self.checkpointer.files.verify()
             self.checkpointer.write()
             if all_closed:
                 write_clean_shutdown(self._file_system, self._folder, BrokerEpoch(-1) if epoch is None else epoch)
@@ -459,6 +530,18 @@ class LogManager:
             logger.error("shutdown_not_clean folder=%s error=%s", self._folder, error)
             return False
         return all_closed
+
+
+def _last_run(of_all: LastRun, known: CheckpointedOffsets, log: FoundLog) -> LastRun:
+    name, facts = log.topic_partition, known.facts.get(log.topic_partition)
+    if not known.is_about(name, log.topic_id):
+        return of_all
+    return of_all._replace(
+        recovery_point=known.recovery_points.get(name, Offset(0)),
+        log_start_offset=known.log_starts.get(name),
+        deleted_below=known.deleted_below.get(name, 0),
+        latest_epoch=None if facts is None else facts.latest_epoch,
+    )
 
 
 def _loaded(

@@ -1,17 +1,24 @@
-"""Whose data this is: `meta.properties` in the data folder, in Kafka's format (version 1), with the mark of Klamm."""
+"""Whose data this is: `meta.properties` in the data folder, in Kafka's format (version 1), with the mark of Klamm.
+
+A copy with a checksum stands beside it. Without that, one flipped bit could make the folder pass for another disk,
+whose logs count for nothing (rule 40). The copy is no hidden file, so that `rm *` does not leave it behind.
+"""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
-from ....cluster.process.file_system import FileSystem, read_file, write_file_atomically
+from ....cluster.process.file_system import FileSystem, write_file_atomically
 from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
 from ....proto.identifiers import BrokerId
+from ..checked_file import differs_slightly, read_checked, read_small_file, with_checksum
 from ..checkpoints import decode_uuid, encode_uuid
-from ..errors import LogDirectoryError
+from ..errors import CorruptFileError, LogDirectoryError
 
+META_PROPERTIES_COPY: Final = "meta.properties.copy"
 _VERSION: Final = "1"
 
 
@@ -36,11 +43,54 @@ class MetaProperties:
         return "\n".join(lines) + "\n"
 
 
-def read_meta_properties(file_system: FileSystem, folder: str) -> MetaProperties | None:
-    """Returns None if there is no file. :raises LogDirectoryError: it is Apache Kafka's, or cannot be read."""
+class FoundProperties(NamedTuple):
+    """What a folder says of itself."""
+
+    properties: MetaProperties
+    content: bytes
+    is_damaged: bool = False  # they come from the copy
+    lacks_copy: bool = False
+
+
+def read_meta_properties(
+    file_system: FileSystem, folder: str, node_id: BrokerId | None = None
+) -> FoundProperties | None:
+    """Returns None if there is no file. With `node_id`, the copy counts only if it is that broker's.
+
+    :raises LogDirectoryError: the file is Apache Kafka's, or it is damaged and there is no copy.
+    :raises OSError: the disk failed.
+    """
+    copy = None
+    with suppress(FileNotFoundError, CorruptFileError):
+        copy = read_checked(file_system, f"{folder}/{META_PROPERTIES_COPY}")
+    try:
+        data = read_small_file(file_system, f"{folder}/{META_PROPERTIES}")
+    except FileNotFoundError:
+        data = None
+    except CorruptFileError:
+        data = b""
+    if copy is not None and data != copy and (data is None or _is_damaged(data, copy, folder)):
+        properties = _parse(copy, folder)
+        if node_id in (None, properties.node_id):
+            return FoundProperties(properties, copy, is_damaged=True)
+    return None if data is None else FoundProperties(_parse(data, folder), data, lacks_copy=data != copy)
+
+
+def _is_damaged(data: bytes, copy: bytes, folder: str) -> bool:
+    """False for a file that somebody else has written, such as an older version of Klamm."""
+    if copy.startswith(data) or differs_slightly(data, copy):
+        return True
+    try:
+        _parse(data, folder)
+    except LogDirectoryError:
+        return describe_kafka(data.decode(errors="replace")) is None
+    return False
+
+
+def _parse(data: bytes, folder: str) -> MetaProperties:
     path = f"{folder}/{META_PROPERTIES}"
     try:
-        text = read_file(file_system, path).decode()
+        text = data.decode()
         if kafka := describe_kafka(text):
             raise LogDirectoryError(
                 f"{folder} has the data of {kafka}. Klamm has changed nothing there, and cannot use it; set log.dirs "
@@ -51,8 +101,6 @@ def read_meta_properties(file_system: FileSystem, folder: str) -> MetaProperties
             raise LogDirectoryError(f"{path} has version {entries['version']!r}; only {_VERSION} is known")
         node_id, directory_id = BrokerId(int(entries["node.id"])), decode_uuid(entries["directory.id"])
         return MetaProperties(node_id, directory_id, entries.get("cluster.id"))
-    except FileNotFoundError:
-        return None
     except (KeyError, ValueError) as error:
         raise LogDirectoryError(
             f"{path} is damaged ({error}); restore it, or move the directory {folder} away to start this broker "
@@ -60,7 +108,8 @@ def read_meta_properties(file_system: FileSystem, folder: str) -> MetaProperties
         ) from error
 
 
-def write_meta_properties(file_system: FileSystem, folder: str, properties: MetaProperties) -> None:
-    """Replaces the file atomically and durably."""
-    write_file_atomically(file_system, f"{folder}/{META_PROPERTIES}", properties.encode().encode())
+def write_meta_properties(file_system: FileSystem, folder: str, content: bytes) -> None:
+    """Replaces the file and its copy atomically and durably."""
+    write_file_atomically(file_system, f"{folder}/{META_PROPERTIES}", content)
+    write_file_atomically(file_system, f"{folder}/{META_PROPERTIES_COPY}", with_checksum(content))
     file_system.sync_folder(folder)

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Callable
 from typing import Final, NamedTuple
 from uuid import uuid4
 
 from ....cluster.process.file_system import FileSystem
 from ....cluster.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicPartition
-from ..checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, read_topic_id
-from ..errors import CorruptFileError
-from ..offset_gaps import OFFSET_GAPS
+from ..checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
+from ..damage import DAMAGE_FILE
+from ..offset_gaps import OFFSET_GAPS, OFFSET_GAPS_COPY
+from ..removal_marks import REMOVAL_MARKS
 from ..segments.segment import LOG_SUFFIX
 
 logger = logging.getLogger(__name__)
@@ -25,9 +27,15 @@ CONTROLLERS_FOLDER: Final = "metadata"
 _PARTITION_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(\d+)")
 _GONE_FOLDER: Final = re.compile(r".+-\d+\.[0-9a-f]{32}(-delete|-stray)")
 _STRAY_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})\.([0-9a-f]{32})-stray")
-_FILE_OF_A_LOG: Final = re.compile(
-    rf"\d{{20}}\..+|({'|'.join(map(re.escape, (PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT, OFFSET_GAPS)))})(\.tmp)?"
+_NAMED_FILES: Final = (
+    PARTITION_METADATA,
+    LEADER_EPOCH_CHECKPOINT,
+    OFFSET_GAPS,
+    OFFSET_GAPS_COPY,
+    DAMAGE_FILE,
+    REMOVAL_MARKS,
 )
+_FILE_OF_A_LOG: Final = re.compile(rf"\d{{20}}\..+|({'|'.join(map(re.escape, _NAMED_FILES))})(\.tmp)?")
 
 
 class FoundLog(NamedTuple):
@@ -36,6 +44,14 @@ class FoundLog(NamedTuple):
     topic_partition: TopicPartition
     topic_id: TopicId
     directory: str
+
+
+class FolderScan(NamedTuple):
+    """What a data folder holds."""
+
+    logs: list[FoundLog]
+    removable: list[str]  # paths of folders
+    set_aside: list[TopicPartition]  # they had records, and no topic id
 
 
 def is_partition_folder(name: str) -> bool:
@@ -64,12 +80,14 @@ def _gone_name(topic_partition: TopicPartition, unique: str, suffix: str) -> str
     return topic_partition.topic[: _NAME_MAX - len(tail)] + tail
 
 
-def scan_folders(file_system: FileSystem, folder: str) -> tuple[list[FoundLog], list[str]]:
-    """Returns the logs in the data folder, and the folders that can be removed. Sets aside logs without a topic id.
+def scan_folders(
+    file_system: FileSystem, folder: str, topic_id_of: Callable[[str, TopicPartition], TopicId | None]
+) -> FolderScan:
+    """Finds the logs in the data folder, and sets aside those without a topic id. `topic_id_of` takes a log's folder.
 
     :raises OSError: the disk failed.
     """
-    found, removable = [], []
+    found, removable, set_aside = [], [], []
     for name in sorted(file_system.list_folder(folder)):
         directory = f"{folder}/{name}"
         if not file_system.is_folder(directory):
@@ -84,7 +102,7 @@ def scan_folders(file_system: FileSystem, folder: str) -> tuple[list[FoundLog], 
                 logger.warning("unknown_folder path=%s", directory)
             continue
         topic_partition = TopicPartition(match[1], int(match[2]))
-        topic_id = _topic_id(file_system, directory)
+        topic_id = topic_id_of(directory, topic_partition)
         if topic_id is not None:
             found.append(FoundLog(topic_partition, topic_id, directory))
         elif not may_be_log(file_system, directory):
@@ -93,22 +111,15 @@ def scan_folders(file_system: FileSystem, folder: str) -> tuple[list[FoundLog], 
             aside = f"{folder}/{stray_name(topic_partition, uuid4().hex)}"
             logger.error("log_without_topic_id_set_aside path=%s now=%s", directory, aside)
             file_system.replace(directory, aside)
+            set_aside.append(topic_partition)
         else:  # a crash while the log was created, or a full disk without space for a new name
             file_system.remove_tree(directory)
-    return found, removable
+    return FolderScan(found, removable, set_aside)
 
 
 def may_be_log(file_system: FileSystem, directory: str) -> bool:
     """False if a folder with the name of a partition has other files than a log, so that it must be somebody else's."""
     return all(_FILE_OF_A_LOG.fullmatch(name) for name in file_system.list_folder(directory))
-
-
-def _topic_id(file_system: FileSystem, directory: str) -> TopicId | None:
-    try:
-        return read_topic_id(file_system, directory)
-    except CorruptFileError as error:
-        logger.error("partition_metadata_torn path=%s error=%s", directory, error)
-        return None
 
 
 def _holds_data(file_system: FileSystem, directory: str) -> bool:

@@ -1,9 +1,11 @@
 """The checkpoint files of a data folder. They hold the recovery point, log start, high watermark and compaction
 progress of every log.
 
-A torn file counts as empty, and no data is lost by that: recovery begins at offset 0, a log at its first segment, and
-the high watermark and compaction at the log start. The files are written every few seconds if anything changed, and at
-a clean stop.
+Kafka's four files have no checksum, so a fifth holds the same with one (`checked_checkpoint.py`), and is written last.
+Either kind stands in for the other (rule 40). Where they differ, the checked log start counts, and the lower of any
+other two offsets. If both are lost, no data is: recovery begins at offset 0, a log at its first segment, and the high
+watermark and compaction at the log start. The files are written every few seconds if anything changed, and at a clean
+stop.
 
 As in Kafka, the files identify logs by name only. A new log must not inherit the offsets of a deleted one with the same
 name: an old log start would cut off its records. `names` tells whether a file still mentions a name.
@@ -14,23 +16,39 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
 
-from ....cluster.process.file_system import FileSystem, remove_if_present
-from ....proto.identifiers import Offset, TopicPartition
+from crc32c import crc32c
+
+from ....cluster.process.file_system import FileSystem, remove_if_present, write_file_atomically
+from ....proto.identifiers import Offset, TopicId, TopicPartition
+from ..checked_file import read_small_file
 from ..checkpoints import (
     CLEANER_CHECKPOINT,
     HIGH_WATERMARK_CHECKPOINT,
     LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT,
+    encode_offsets,
     read_offsets,
-    write_offsets,
 )
 from ..errors import CorruptFileError
+from ..rebuilt_files import RebuiltFiles
+from .checked_checkpoint import (
+    CHECKED_CHECKPOINT,
+    CheckedLog,
+    LogFacts,
+    encode_checked_checkpoint,
+    read_checked_checkpoint,
+)
 
 logger = logging.getLogger(__name__)
 
 Offsets = Mapping[TopicPartition, Offset]
+
+_KAFKAS_FILES: Final = (LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, CLEANER_CHECKPOINT)
+"""Log starts come before recovery points, so that recovery after a crash in between reads no deleted segment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,15 +59,32 @@ class CheckpointedOffsets:
     log_starts: Offsets
     high_watermarks: Offsets
     cleaned: Offsets  # compacted logs only: everything below was compacted
+    facts: Mapping[TopicPartition, LogFacts] = field(default_factory=dict)
+    deleted_below: Offsets = field(default_factory=dict)  # the log starts in Kafka's file, which may be damaged
+
+    def is_about(self, name: TopicPartition, topic_id: TopicId) -> bool:
+        """False if the offsets under this name are known to be those of another topic."""
+        facts = self.facts.get(name)
+        return facts is None or facts.topic_id == topic_id
+
+    def committed(self, name: TopicPartition) -> Offset:
+        """The end of the records that are known to have been committed."""
+        facts = self.facts.get(name)
+        return Offset(max(self.high_watermarks.get(name, 0), 0 if facts is None else facts.missing_up_to))
 
 
 class OffsetCheckpoints:
     """The files of one data folder."""
 
-    def __init__(self, file_system: FileSystem, folder: str) -> None:
+    def __init__(self, file_system: FileSystem, folder: str, rebuilt: RebuiltFiles) -> None:
         self._file_system = file_system
+        self._rebuilt = rebuilt
         self._folder = folder
         self._written: dict[str, Offsets] = {}
+        self._checked: CheckpointedOffsets | None = None  # what the checked file holds; None if unknown
+        self._checksums: dict[str, int] = {}  # of the files that this process has written
+        self.has_checked_file = False  # at the start, if only a damaged one
+        self.has_any_file = False
         self._on_disk: set[TopicPartition] = set()  # names that are in any of the files
         self._lock = threading.Lock()  # other threads write
         self.generation = 0
@@ -71,31 +106,68 @@ class OffsetCheckpoints:
             self.generation += 1
             recovery_points, log_starts = map(self._written.get, (RECOVERY_POINT_CHECKPOINT, LOG_START_CHECKPOINT))
             return (
-                recovery_points is None
+                self._checked is None
+                or recovery_points is None
                 or log_starts is None
                 or recovery_points.get(topic_partition, 0) > recovery_point
                 or log_starts.get(topic_partition, 0) > log_start_offset
             )
 
-    def read(self) -> CheckpointedOffsets:
-        """Reads the files of the last process. :raises OSError: the disk failed."""
-        found = CheckpointedOffsets(
-            self._read(RECOVERY_POINT_CHECKPOINT),
-            self._read(LOG_START_CHECKPOINT),
-            self._read(HIGH_WATERMARK_CHECKPOINT),
-            self._read(CLEANER_CHECKPOINT),
-        )
-        self._on_disk = {*found.recovery_points, *found.log_starts, *found.high_watermarks, *found.cleaned}
+    def read(self, *, clean: bool) -> CheckpointedOffsets:
+        """Reads the files. After a `clean` stop they must agree. :raises OSError: the disk failed."""
+        checked = self._read_checked()
+        starts, recovery_points, high_watermarks, cleaned = files = [self._read(name) for name in _KAFKAS_FILES]
+        has_kafkas = self._file_system.status(f"{self._folder}/{RECOVERY_POINT_CHECKPOINT}") is not None
+        self.has_any_file = self.has_checked_file or has_kafkas
+        self._on_disk = {*starts, *recovery_points, *high_watermarks, *cleaned, *checked}
         if self._file_system.status(f"{self._folder}/{CLEANER_CHECKPOINT}") is None:
             self._written[CLEANER_CHECKPOINT] = {}  # most brokers have no compacted logs
-        return found
+        for column, (name, offsets) in enumerate(zip(_KAFKAS_FILES[:3], files, strict=False)):
+            is_older = clean and any(offsets.get(each) != log[column] for each, log in checked.items())
+            if checked and (is_older or not offsets):
+                self._rebuilt.note(None, f"{self._folder}/{name} is damaged, old or missing", CHECKED_CHECKPOINT)
+        deleted_below = dict(starts)
+        for each, log in checked.items():
+            starts[each] = log.log_start_offset
+            recovery_points[each] = min(log.recovery_point, recovery_points.get(each, log.recovery_point))
+            high_watermarks[each] = min(log.high_watermark, high_watermarks.get(each, log.high_watermark))
+            if each in cleaned:  # `forget_cleaned` removes only Kafka's file
+                cleaned[each] = min(log.cleaned_to, cleaned[each])
+        facts = {each: log.facts for each, log in checked.items()}
+        return CheckpointedOffsets(recovery_points, starts, high_watermarks, cleaned, facts, deleted_below)
 
-    def _read(self, name: str) -> Offsets:
+    def _read_checked(self) -> dict[TopicPartition, CheckedLog]:
+        self.has_checked_file = True
+        try:
+            return read_checked_checkpoint(self._file_system, self._folder)
+        except FileNotFoundError:
+            self.has_checked_file = False
+        except CorruptFileError as error:
+            self._rebuilt.note(None, error, "the other checkpoints")
+        return {}
+
+    def _read(self, name: str) -> dict[TopicPartition, Offset]:
         try:
             return read_offsets(self._file_system, f"{self._folder}/{name}")
         except CorruptFileError as error:
             logger.warning("checkpoint_torn folder=%s name=%s error=%s", self._folder, name, error)
             return {}
+
+    def verify(self) -> None:
+        """Reads the files again, and has the next `write` replace those that were damaged since the last one.
+
+        :raises OSError: the disk failed.
+        """
+        with self._lock:
+            for name, checksum in tuple(self._checksums.items()):
+                path = f"{self._folder}/{name}"
+                with suppress(FileNotFoundError, CorruptFileError):
+                    if crc32c(read_small_file(self._file_system, path)) == checksum:
+                        continue
+                self._rebuilt.note(None, f"{path} is damaged or missing", "memory")
+                del self._checksums[name]
+                self._written.pop(name, None)
+                self._checked = None
 
     def forget_cleaned(self) -> None:
         """Removes the compaction checkpoint, which needs no disk space. :raises OSError: the disk failed."""
@@ -116,20 +188,28 @@ class OffsetCheckpoints:
 
     def _write(self, offsets: CheckpointedOffsets) -> None:
         changed: dict[str, Offsets] = {}
-        self._on_disk.update(offsets.recovery_points, offsets.log_starts, offsets.high_watermarks, offsets.cleaned)
-        for name, values in (
-            # Log starts come before recovery points, so that recovery after a crash in between reads no deleted
-            # segment.
-            (LOG_START_CHECKPOINT, offsets.log_starts),
-            (RECOVERY_POINT_CHECKPOINT, offsets.recovery_points),
-            (HIGH_WATERMARK_CHECKPOINT, offsets.high_watermarks),
-            (CLEANER_CHECKPOINT, offsets.cleaned),
-        ):
+        files = (offsets.log_starts, offsets.recovery_points, offsets.high_watermarks, offsets.cleaned)
+        self._on_disk.update(*files)
+        is_checked, self._checked = self._checked == offsets, None  # unknown until the folder is synced
+        for name, values in zip(_KAFKAS_FILES, files, strict=True):
             if self._written.get(name) != values:
-                self._written.pop(name, None)  # unknown until the folder is synced
-                write_offsets(self._file_system, f"{self._folder}/{name}", values)
+                self._written.pop(name, None)
+                self._replace(name, encode_offsets(values))
                 changed[name] = dict(values)
-        if changed:
+        if not is_checked:
+            starts, recovery_points, high_watermarks, cleaned = files
+            logs = (
+                (name, starts[name], recovery_points[name], high_watermarks.get(name, 0), cleaned.get(name, 0), facts)
+                for name, facts in offsets.facts.items()
+            )
+            self._replace(CHECKED_CHECKPOINT, encode_checked_checkpoint(logs))
+        if changed or not is_checked:
             self._file_system.sync_folder(self._folder)
             self._written.update(changed)
-        self._on_disk = {*offsets.recovery_points, *offsets.log_starts, *offsets.high_watermarks, *offsets.cleaned}
+        self._checked = offsets
+        self._on_disk = {name for values in files for name in values}
+
+    def _replace(self, name: str, content: bytes) -> None:
+        self._checksums.pop(name, None)
+        write_file_atomically(self._file_system, f"{self._folder}/{name}", content)
+        self._checksums[name] = crc32c(content)

@@ -5,6 +5,9 @@ distrusts the logs in both cases (KIP-966). But kill -9 takes nothing from a log
 was written. The system's boot id tells the two apart: if it is the same as when the broker registered, the machine was
 not off, and the log is whole.
 
+A copy of the folder that was made while the broker ran has the marker too, but not the later records. So the marker
+names the lock file by its inode and the time of its last change, which a copy does not keep (rule 40).
+
 The marker is not synced on purpose. A power cut that drops unsynced data is likely to drop the marker too, and the boot
 id changes in any case. A log that fails removes the marker, because after a failed sync the kernel may have dropped
 data. If the disk allows neither removing nor overwriting it, it stays valid until the machine restarts; the broker's
@@ -16,15 +19,27 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from typing import Final
+from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, write_file_atomically
+from ....cluster.process.file_system import FileSystem, remove_if_present, write_file_atomically
+from ....cluster.process.folder_owner import LOCK
 from ....proto.identifiers import BrokerEpoch
+from ..checked_file import read_small_file
+from ..errors import CorruptFileError
 
 logger = logging.getLogger(__name__)
 
 RUN_MARKER: Final = ".klamm_run"
 _VERSION: Final = 0
+_OLDER_KEYS: Final = frozenset({"version", "brokerEpoch", "bootId"})
+
+
+class MarkedRun(NamedTuple):
+    """What the marker says of the last process."""
+
+    broker_epoch: BrokerEpoch | None = None  # None: it does not vouch for the logs
+    kept_power: bool = False  # the machine has not been off since
+    is_older_version: bool = False  # it knew neither summaries nor the checked checkpoint
 
 
 class RunMarker:
@@ -33,19 +48,29 @@ class RunMarker:
     def __init__(self, file_system: FileSystem, folder: str) -> None:
         self._file_system = file_system
         self._path = f"{folder}/{RUN_MARKER}"
+        self._lock_path = f"{folder}/{LOCK}"
         # Held from the check of `may_vouch` until the marker is written, so that it cannot reappear after its removal.
         self._lock = threading.Lock()
         self.may_vouch = True
         """False once a log of this process has failed. Then only recovery can tell what is left."""
 
-    def take(self) -> BrokerEpoch | None:
-        """Removes the marker and returns its epoch; None if the machine may have been off since.
+    def read(self) -> MarkedRun:
+        """Reads the marker of the last process. :raises OSError: the disk failed."""
+        try:
+            content = json.loads(read_small_file(self._file_system, self._path))
+            is_older = content.keys() == _OLDER_KEYS
+            if content["version"] != _VERSION or content["bootId"] != self._file_system.boot_id():
+                return MarkedRun(is_older_version=is_older)
+            if not is_older and content["lockFile"] != self._file_system.file_id(self._lock_path):
+                logger.warning("data_folder_is_a_copy path=%s", self._path)
+                return MarkedRun(kept_power=True)
+            return MarkedRun(BrokerEpoch(int(content["brokerEpoch"])), True, is_older)
+        except (FileNotFoundError, CorruptFileError, ValueError, KeyError, TypeError, AttributeError, OverflowError):
+            return MarkedRun()
 
-        :raises OSError: the disk failed.
-        """
-        epoch = self._read()
+    def take(self) -> None:
+        """Removes the marker, until the logs are recovered. :raises OSError: the disk failed."""
         remove_if_present(self._file_system, self._path)
-        return epoch
 
     def write(self, broker_epoch: BrokerEpoch) -> None:
         """Notes the epoch of a registration, before anything is written under it. Without a boot id, or if writing
@@ -53,12 +78,13 @@ class RunMarker:
         """
         boot_id = self._file_system.boot_id()
         content = {"version": _VERSION, "brokerEpoch": broker_epoch, "bootId": boot_id}
-        text = json.dumps(content, separators=(",", ":"))
         with self._lock:
             if not self.may_vouch or boot_id is None:
                 self._remove()
                 return
             try:
+                content["lockFile"] = self._file_system.file_id(self._lock_path)
+                text = json.dumps(content, separators=(",", ":"))
                 write_file_atomically(self._file_system, self._path, text.encode(), sync=False)
             except OSError as error:
                 logger.error("run_marker_not_written path=%s epoch=%d error=%s", self._path, broker_epoch, error)
@@ -69,17 +95,6 @@ class RunMarker:
         self.may_vouch = False
         with self._lock:
             self._remove()
-
-    def _read(self) -> BrokerEpoch | None:
-        try:
-            content = json.loads(read_file(self._file_system, self._path))
-            if content["version"] != _VERSION or content["bootId"] != self._file_system.boot_id():
-                return None
-            return BrokerEpoch(int(content["brokerEpoch"]))
-        except FileNotFoundError:
-            return None
-        except (ValueError, KeyError, TypeError):
-            return None
 
     def _remove(self) -> None:
         try:

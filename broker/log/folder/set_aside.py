@@ -82,6 +82,12 @@ class NoRoomError(KafkaStorageError):
     """A copy would pass the bound, or fill the disk. The message says which, and what to do."""
 
 
+def describe(file_system: FileSystem, path: str, entry: SetAside, *, sync: bool) -> None:
+    """Writes the description into the folder at `path`. :raises OSError: the disk failed."""
+    content = {key: getattr(entry, key) for key in ("reason", "first_offset", "end_offset", "time_ms")}
+    write_file_atomically(file_system, f"{path}/{DESCRIPTION}", json.dumps(content).encode(), sync=sync)
+
+
 class SetAsideFolders:
     """Those of one data folder. Lives on the event loop; the list is read from the disk when it is first needed."""
 
@@ -146,14 +152,10 @@ class SetAsideFolders:
         offsets = (log.log_start_offset, log.log_end_offset)
         entry = SetAside(log.topic_partition, unique, reason, *offsets, log.size_bytes, self._clock.wall_ms())
         try:
-            self._describe(f"{self._folder}/{entry.name}", entry, sync=False)
+            describe(self._file_system, f"{self._folder}/{entry.name}", entry, sync=False)
         except OSError as error:
             logger.warning("set_aside_not_described folder=%s error=%s", entry.name, error)
         return entry
-
-    def _describe(self, path: str, entry: SetAside, *, sync: bool) -> None:
-        content = {key: getattr(entry, key) for key in ("reason", "first_offset", "end_offset", "time_ms")}
-        write_file_atomically(self._file_system, f"{path}/{DESCRIPTION}", json.dumps(content).encode(), sync=sync)
 
     async def copy(self, log: PartitionLog, first: Offset, end: Offset, reason: SetAsideReason) -> SetAside:
         """Copies the batches with these offsets, also damaged ones, and returns when the copy is on disk.
@@ -240,7 +242,7 @@ class SetAsideFolders:
 
     def _complete(self, path: str, entry: SetAside) -> None:
         sync_file(self._file_system, f"{path}/{PARTITION_METADATA}")
-        self._describe(path, entry, sync=True)
+        describe(self._file_system, path, entry, sync=True)
         self._file_system.sync_folder(path)
 
     def _sync_name(self, entry: SetAside) -> None:

@@ -2,7 +2,7 @@
 
 Entries are kept in memory in the format of the file, and written when the segment is rolled, flushed or closed. So an
 append needs no second system call. That is safe because after a crash the unflushed segments are scanned and their
-indexes rebuilt, and because every look-up checks the index against the log itself.
+indexes rebuilt. A file is compared with its checksum whenever it is loaded (rule 40).
 """
 
 from __future__ import annotations
@@ -10,7 +10,10 @@ from __future__ import annotations
 import struct
 from typing import Self
 
+from crc32c import crc32c
+
 from ....cluster.process.file_system import FileSystem, sync_file, write_all
+from ..checked_file import read_small_file
 from ..errors import CorruptFileError
 
 
@@ -30,6 +33,7 @@ class IndexFile:
         # it.
         self._written = -1
         self._last_in_file: tuple[int, ...] | None = None  # while nothing is loaded
+        self._checksum: int | None = None  # of the file; None if an older version wrote it, and it was never loaded
         self.synced = True  # nothing was written since the last sync
 
     def successor(self) -> Self:
@@ -69,28 +73,32 @@ class IndexFile:
         self._empty_file()
 
     def _empty_file(self) -> None:
-        if self._file_system.status(self.path) is not None:
-            self._cut_file(0)
-            self._written = 0
+        status = self._file_system.status(self.path)
+        if status is not None:
+            if status.size:
+                self._cut_file(0)
+            self._written = self._checksum = 0
 
     def _load(self) -> None:
-        try:
-            descriptor = self._file_system.open(self.path)
-        except FileNotFoundError as error:
-            raise CorruptFileError(f"{self.path} is missing") from error
-        try:
-            data = bytearray()
-            while part := self._file_system.pread(descriptor, 1 << 20, len(data)):
-                data += part
-        finally:
-            self._file_system.close(descriptor)
-        self._check(data)
+        data = bytearray(self._read())
+        if self._checksum is None:
+            self._check(data)
+            self._checksum = crc32c(data)
         self._entries = data
         self._written = len(data)
         self._last_in_file = None
 
+    def _read(self) -> bytes:
+        try:
+            data = read_small_file(self._file_system, self.path)
+        except FileNotFoundError as error:
+            raise CorruptFileError(f"{self.path} is missing") from error
+        if self._checksum is not None and crc32c(data) != self._checksum:
+            raise CorruptFileError(f"{self.path} has a wrong checksum")
+        return data
+
     def _check(self, data: bytearray) -> None:
-        """Checks the length and both ends. Errors in between are detected when an entry is used."""
+        """For a file without a checksum: its length and both ends. Errors in between show when an entry is used."""
         if len(data) % self.entry.size:
             raise CorruptFileError(f"{self.path} holds {len(data)} bytes, not a multiple of {self.entry.size}")
         if data and not self._ends_in_order(
@@ -100,6 +108,35 @@ class IndexFile:
 
     def _ends_in_order(self, first: tuple[int, ...], last: tuple[int, ...], size: int) -> bool:
         return min(first) >= 0 and (size == self.entry.size or (first[0] < last[0] and first[1] < last[1]))
+
+    def expect(self, size: int, checksum: int) -> None:
+        """Takes what a summary says of the file. :raises CorruptFileError: it is missing or has another size."""
+        status = self._file_system.status(self.path)
+        if status is None:
+            raise CorruptFileError(f"{self.path} is missing")
+        if status.size != size:
+            raise CorruptFileError(f"{self.path} holds {status.size} bytes, not {size}")
+        self._written, self._checksum = size, checksum
+
+    def fingerprint(self) -> tuple[int, int]:
+        """Returns size and checksum of a file with all entries. :raises CorruptFileError, OSError: as `load`."""
+        if self._checksum is None or (self._entries is not None and self._written != len(self._entries)):
+            return len(self.loaded), crc32c(self.loaded)
+        return self._written, self._checksum
+
+    def verify(self) -> None:
+        """Reads the file again. :raises CorruptFileError: it is not what was written. :raises OSError: see `load`."""
+        if self._written >= 0:
+            self._read()
+
+    @property
+    def is_loaded(self) -> bool:
+        """True if the entries are in memory."""
+        return self._entries is not None
+
+    def disown_file(self) -> None:
+        """Has the next `write_out` replace the whole file. The entries must be loaded."""
+        self._written = -1
 
     def check_file(self) -> None:
         """Checks the file without loading it. :raises CorruptFileError: it is missing or is not an index."""
@@ -115,6 +152,8 @@ class IndexFile:
                 ends = self._file_system.pread(descriptor, width, 0) + self._file_system.pread(
                     descriptor, width, size - width
                 )
+            except OSError as error:
+                raise CorruptFileError(f"{self.path} cannot be read: {error.strerror}") from error
             finally:
                 self._file_system.close(descriptor)
             self._last_in_file = self.entry.unpack_from(ends, width)
@@ -148,7 +187,7 @@ class IndexFile:
             write_all(self._file_system, descriptor, bytes(entries[written:]), written)
         finally:
             self._file_system.close(descriptor)
-        self._written = len(entries)
+        self._written, self._checksum = len(entries), crc32c(entries)
 
     def empty_half_written(self) -> None:
         """Empties a file that `write_out` wrote only in part: the next start detects an empty index, but not a short
@@ -163,6 +202,8 @@ class IndexFile:
             self.synced = True  # first, because new entries may be written while this thread waits
             try:
                 sync_file(self._file_system, self.path)
+            except FileNotFoundError:
+                return  # it is rebuilt when it is needed
             except OSError:
                 self.synced = False
                 raise
@@ -173,10 +214,10 @@ class IndexFile:
         del self.loaded[size:]
         if self._written > size:
             self._cut_file(size)
-            self._written = size
+            self._written, self._checksum = size, crc32c(self.loaded)
 
     def _cut_file(self, size: int) -> None:
-        descriptor = self._file_system.open(self.path)
+        descriptor = self._file_system.open(self.path, create=True)  # if it was deleted, its checksum shows that
         self.synced = False
         try:
             self._file_system.truncate(descriptor, size)

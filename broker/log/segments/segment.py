@@ -16,6 +16,7 @@ from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
 from .segment_scan import DamagedRange, SegmentScan, WholeBatch, is_damage
+from .segment_summary import SegmentSummary
 from .time_index import TimeIndex
 
 logger = logging.getLogger(__name__)
@@ -24,6 +25,7 @@ LOG_SUFFIX: Final = ".log"
 INDEX_SUFFIX: Final = ".index"
 TIME_INDEX_SUFFIX: Final = ".timeindex"
 TRANSACTION_INDEX_SUFFIX: Final = ".txnindex"
+SUMMARY_SUFFIX: Final = ".summary"
 DELETED_SUFFIX: Final = ".deleted"
 CLEANED_SUFFIX: Final = ".cleaned"
 SWAP_SUFFIX: Final = ".swap"
@@ -72,12 +74,14 @@ class Segment:
         "_pool",
         "base_offset",
         "damage",
+        "indexes_unloaded",
         "lacks_timestamps",
         "offset_index",
         "path",
         "recently_used",
         "removed",
         "size",
+        "summary",
         "time_index",
     )
 
@@ -114,9 +118,22 @@ class Segment:
         self.removed = False  # no longer part of the log
         self.damage: tuple[DamagedRange, ...] = ()  # in order; `LogDamage` sets it
         self.lacks_timestamps = False  # the time index was made when the damage was there already
+        self.summary: SegmentSummary | None = None  # as in its file
+        self.indexes_unloaded = False  # an append must load them first
 
     def _path(self, suffix: str) -> str:
         return f"{self._folder}/{file_name(self.base_offset, suffix)}"
+
+    @property
+    def summary_path(self) -> str:
+        """Where its summary is, once it is part of the log."""
+        return self._path(SUMMARY_SUFFIX)
+
+    def remove_summary(self, *, even_if_unknown: bool = False) -> None:
+        """Call this before its batches change. :raises OSError: the disk failed."""
+        if self.summary is not None or even_if_unknown:
+            remove_if_present(self._file_system, self.summary_path)
+            self.summary = None
 
     # -- the file
 
@@ -246,6 +263,14 @@ class Segment:
         self._bytes_since_index_entry += size
         self.size = position + size
 
+    def index_next_batch(self) -> None:
+        """Gives the next batch that is noted an entry, so that look-ups get past damage before it."""
+        self._bytes_since_index_entry = self._interval + 1
+
+    def set_largest(self, timestamp_ms: int, offset: int) -> None:
+        """Takes `largest` from the summary."""
+        self._largest = (timestamp_ms, offset)
+
     @property
     def largest(self) -> tuple[int, int]:
         """(largest timestamp, last offset of its batch); (-1, base offset) if no record has one."""
@@ -266,16 +291,6 @@ class Segment:
             # That is valid if no record has a timestamp, but rare enough to rebuild the index. (The size is compared
             # because compaction leaves only one batch without records of many segments.)
             raise CorruptFileError(f"{self.time_index.path} is empty")
-
-    def check_index_has_newest(self) -> None:
-        """Checks that the time index covers the last batches. An index without its end looks complete by itself.
-
-        :raises CorruptFileError: it does not cover them.
-        """
-        indexed = self.offset_index.last()
-        for _, header in self.headers(0 if indexed is None else indexed[1]):
-            if header.newest_timestamp > self.largest[0]:
-                raise CorruptFileError(f"{self.time_index.path} ends before the log file does")
 
     def load_largest(self) -> None:
         """Reads `largest` from the checked index file now, so that retention does not need the index later."""
@@ -317,11 +332,13 @@ class Segment:
         """Loads both indexes into memory. :raises CorruptFileError: a file is missing or is not an index."""
         self.offset_index.load()
         self.time_index.load()
+        self.indexes_unloaded = False
 
     def unload_indexes(self) -> None:
         """Frees the memory of indexes that are completely in their files."""
         self.offset_index.unload()
         self.time_index.unload()
+        self.indexes_unloaded = True
 
     # -- reading
 
@@ -469,6 +486,7 @@ class Segment:
 
     def cut_at(self, position: int, end_offset: int) -> None:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""
+        self.remove_summary()
         self._file_system.truncate(self.descriptor(), position)
         self.size = position
         self.damage = tuple(each for each in self.damage if each.first_offset < end_offset)
@@ -570,6 +588,7 @@ class Segment:
         """Removes the files at once."""
         self.removed = True
         self.close_file()
+        self.remove_summary()
         for path in (self.path, self.offset_index.path, self.time_index.path):
             remove_if_present(self._file_system, path)
 

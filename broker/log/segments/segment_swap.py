@@ -28,6 +28,7 @@ from .descriptor_pool import DescriptorPool
 from .segment import (
     INDEX_SUFFIX,
     LOG_SUFFIX,
+    SUMMARY_SUFFIX,
     SWAP_SUFFIX,
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
@@ -116,9 +117,10 @@ def _complete(
     logger.info("segment_swap_completed path=%s base_offset=%d end_offset=%d", new.path, base_offset, end)
     for stem in {name.partition(".")[0] for name in names if name.endswith(LOG_SUFFIX)}:
         if stem.isdecimal() and base_offset < int(stem) < end:
-            for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX):
+            for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, SUMMARY_SUFFIX):
                 remove_if_present(file_system, f"{directory}/{file_name(int(stem), suffix)}")
-    remove_if_present(file_system, f"{directory}/{file_name(base_offset, TRANSACTION_INDEX_SUFFIX)}")
+    for suffix in (TRANSACTION_INDEX_SUFFIX, SUMMARY_SUFFIX):
+        remove_if_present(file_system, f"{directory}/{file_name(base_offset, suffix)}")
     file_system.sync_folder(directory)
     for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
         path = f"{directory}/{file_name(base_offset, suffix)}"

@@ -4,7 +4,8 @@ An entry is (version int16, producer id int64, first offset int64, offset of the
 the marker int64), big endian. Entries are in the order of their markers.
 
 There is a file only if a transaction was aborted there. Each entry is written at once, so that a million of them take
-no memory. For each group of entries, this object remembers what a search needs to pass over the whole group.
+no memory. For each group of entries, this object remembers what a search needs to pass over the whole group, and
+its checksum (rule 40).
 """
 
 from __future__ import annotations
@@ -12,13 +13,15 @@ from __future__ import annotations
 import struct
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterator, Sequence
 from typing import Final
+
+from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem, remove_if_present, sync_file, write_all
 from ..errors import CorruptFileError
 from ..open_transactions import AbortMarker
+from .segment_scan import is_damage
 
 _ENTRY: Final = struct.Struct(">hqqqq")
 _WITHOUT_VERSION: Final = struct.Struct(">2xqqqq")
@@ -26,23 +29,30 @@ _VERSION: Final = 0
 _GROUP_BYTES: Final = 256 * _ENTRY.size
 
 
-def scan_index(file_system: FileSystem, path: str, size: int) -> Iterator[AbortMarker]:
-    """Yields the entries of a file of this size. Others may add more meanwhile.
+def scan_index(file_system: FileSystem, path: str, size: int, checksums: Sequence[int]) -> Iterator[AbortMarker]:
+    """Yields the entries of a file that had this size and these checksums. Others may add more meanwhile.
 
     :raises OSError: the disk failed. :raises CorruptFileError: the file is damaged.
     """
-    for group in _scan_groups(file_system, path, size):
-        yield from group
+    for position, checksum in zip(range(0, size, _GROUP_BYTES), checksums, strict=True):
+        data = _pread(file_system, path, position, min(_GROUP_BYTES, size - position))
+        if crc32c(data) != checksum:
+            raise CorruptFileError(f"{path} has a wrong checksum")
+        yield from _decoded(data, path)
 
 
-def _scan_groups(file_system: FileSystem, path: str, size: int) -> Iterator[list[AbortMarker]]:
-    for position in range(0, size, _GROUP_BYTES):
-        descriptor = file_system.open(path, read_only=True)  # not kept open, because the reader may stop here
+def _pread(file_system: FileSystem, path: str, position: int, size: int) -> bytes:
+    """The file is not kept open, because a reader may stop after any group."""
+    try:
+        descriptor = file_system.open(path, read_only=True)
         try:
-            data = file_system.pread(descriptor, min(_GROUP_BYTES, size - position), position)
+            return file_system.pread(descriptor, size, position)
         finally:
             file_system.close(descriptor)
-        yield _decoded(data, path)
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        raise CorruptFileError(f"{path} cannot be read: {error.strerror}") from error
 
 
 def _decoded(data: bytes, path: str) -> list[AbortMarker]:
@@ -57,6 +67,7 @@ class TransactionIndex:
     """One per segment that has aborted transactions."""
 
     __slots__ = (
+        "_checksums",
         "_file_system",
         "_first_offsets",
         "_last_stable_offsets",
@@ -79,12 +90,23 @@ class TransactionIndex:
         self._marker_offsets = array("q")
         self._first_offsets = array("q")
         self._last_stable_offsets = array("q")
+        self._checksums = array("L")
         self.synced = True  # nothing was written since the last sync
         self.removed = False
 
     def __len__(self) -> int:
         """The number of entries."""
         return self.size // _ENTRY.size
+
+    @property
+    def checksums(self) -> tuple[int, ...]:
+        """Those of the groups."""
+        return tuple(self._checksums)
+
+    @property
+    def checksum(self) -> int:
+        """That of all entries. It is 0 only if there are none."""
+        return crc32c(struct.pack(f">{len(self._checksums)}I", *self._checksums)) or int(self.size > 0)
 
     # -- writing
 
@@ -95,15 +117,18 @@ class TransactionIndex:
         self._unwritten += _ENTRY.pack(_VERSION, *marker)
         self._note([marker])
 
-    def _note(self, markers: list[AbortMarker]) -> None:
-        """Counts entries that belong to one group."""
+    def _note(self, markers: list[AbortMarker], data: bytes | None = None) -> None:
+        """Counts entries that belong to one group. Callers that have their bytes may pass them."""
         first_offset = min(marker.first_offset for marker in markers)
         last = markers[-1]
+        data = b"".join([_ENTRY.pack(_VERSION, *marker) for marker in markers]) if data is None else data
         if self.size % _GROUP_BYTES:
+            self._checksums[-1] = crc32c(data, self._checksums[-1])
             self._marker_offsets[-1] = last.offset
             self._first_offsets[-1] = min(self._first_offsets[-1], first_offset)
             self._last_stable_offsets[-1] = last.last_stable_offset
         else:
+            self._checksums.append(crc32c(data))
             self._marker_offsets.append(last.offset)
             self._first_offsets.append(first_offset)
             self._last_stable_offsets.append(last.last_stable_offset)
@@ -130,10 +155,11 @@ class TransactionIndex:
         self.synced = True  # first, because new entries may be written while this thread waits
         try:
             sync_file(self._file_system, self._path)
-        except OSError as error:
-            if not (self.removed and isinstance(error, FileNotFoundError)):
-                self.synced = False
-                raise
+        except FileNotFoundError:
+            return  # if it is still needed, it is rebuilt
+        except OSError:
+            self.synced = False
+            raise
 
     def truncate_to(self, offset: int) -> None:
         """Removes the entries of markers at or after `offset`, and the file if none is left.
@@ -146,6 +172,7 @@ class TransactionIndex:
         kept = [marker for marker in self._read([group]) if marker.offset < offset]
         written = self.size - len(self._unwritten)
         del self._marker_offsets[group:], self._first_offsets[group:], self._last_stable_offsets[group:]
+        del self._checksums[group:]
         self.size = group * _GROUP_BYTES
         if kept:
             self._note(kept)
@@ -167,23 +194,27 @@ class TransactionIndex:
 
     # -- reading
 
-    def load(self, end_offset: int, trusted: int) -> None:
-        """Reads the file of a segment that ends at `end_offset`, and checks every entry. Entries of markers at or after
-        `trusted` are removed.
+    def load(self, end_offset: int) -> None:
+        """Reads the file of a segment that ends at `end_offset`, and checks every entry.
 
         :raises CorruptFileError: it cannot be the index of that segment. :raises OSError: the disk failed.
         """
         previous = self.base_offset - 1
-        limit = end_offset if end_offset <= trusted else 2**63
         status = self._file_system.status(self._path)
-        for markers in _scan_groups(self._file_system, self._path, 0 if status is None else status.size):
+        for position in range(0, 0 if status is None else status.size, _GROUP_BYTES):
+            data = _pread(self._file_system, self._path, position, _GROUP_BYTES)
+            markers = _decoded(data, self._path)
             for marker in markers:
                 _, first_offset, offset, last_stable_offset = marker
-                if not (previous < offset < limit and 0 <= first_offset < offset >= last_stable_offset - 1 >= -1):
+                if not (previous < offset < end_offset and 0 <= first_offset < offset >= last_stable_offset - 1 >= -1):
                     raise CorruptFileError(f"{self._path} has an entry that cannot be right: {marker}")
                 previous = offset
-            self._note(markers)
-        self.truncate_to(trusted)
+            self._note(markers, data)
+
+    def verify(self) -> None:
+        """Reads the file again. :raises CorruptFileError: it is damaged. :raises OSError: the disk failed."""
+        for group in range(len(self._checksums)):
+            self._read_group(group)
 
     def find(self, start: int, end: int, found: list[AbortMarker]) -> bool:
         """Adds the transactions to `found` that have records from `start` to `end` and a marker in this segment, at or
@@ -204,19 +235,14 @@ class TransactionIndex:
         return is_last
 
     def _read(self, groups: list[int]) -> Iterator[AbortMarker]:
-        written = self.size - len(self._unwritten)
-        descriptor = self._file_system.open(self._path, read_only=True) if written else -1
-        read = partial(self._file_system.pread, descriptor)
-        try:
-            for group in groups:
-                begin = group * _GROUP_BYTES
-                end = min(begin + _GROUP_BYTES, self.size)
-                data = read(min(end, written) - begin, begin) if begin < written else b""
-                data += self._unwritten[max(begin - written, 0) : max(end - written, 0)]
-                markers = _decoded(data, self._path)
-                if len(data) != end - begin or markers[-1].offset != self._marker_offsets[group]:
-                    raise CorruptFileError(f"{self._path} has changed")
-                yield from markers
-        finally:
-            if descriptor >= 0:
-                self._file_system.close(descriptor)
+        for group in groups:
+            yield from _decoded(self._read_group(group), self._path)
+
+    def _read_group(self, group: int) -> bytes:
+        written, begin = self.size - len(self._unwritten), group * _GROUP_BYTES
+        end = min(begin + _GROUP_BYTES, self.size)
+        data = _pread(self._file_system, self._path, begin, min(end, written) - begin) if begin < written else b""
+        data += self._unwritten[max(begin - written, 0) : max(end - written, 0)]
+        if crc32c(data) != self._checksums[group]:
+            raise CorruptFileError(f"{self._path} has a wrong checksum")
+        return data

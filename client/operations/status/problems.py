@@ -17,6 +17,8 @@ _STATES: Final = {
     "unrepairable": "damaged",
     "log_failed": "failed",
     "log_outdated": "outdated",
+    "records_missing": "with missing records",
+    "records_lost": "with lost records",
     "conflict": "in conflict",
     "election_waits": "waiting for an election",
 }

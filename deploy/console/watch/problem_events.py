@@ -67,6 +67,19 @@ _STORIES: Final = {
         "So it may lack acknowledged records, and is not trusted before its log was compared with the others.",
         "waiting",
     ),
+    "records_missing": _Story(
+        "bad",
+        "{who} lacks acknowledged records",
+        "Its log is shorter than it was. It waits for a leader that has the rest.",
+        "damage",
+        "{who} waits for missing records no longer",
+    ),
+    "records_lost": _Story(
+        "bad",
+        "{who} has lost records for good",
+        "Its log was damaged, and the leader has no copy. New records get their offsets.",
+        "damage",
+    ),
     "conflict": _Story(
         "bad",
         "{who} has stopped following",

@@ -10,6 +10,7 @@ from simulator.mutants import (
     clocks,
     controller,
     elections,
+    files,
     groups,
     guard,
     lifecycle,
@@ -37,6 +38,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *access.MUTANTS,
     *clocks.MUTANTS,
     *status.MUTANTS,
+    *files.MUTANTS,
 )
 """All mutants, in the order of the table."""
 

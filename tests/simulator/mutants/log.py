@@ -128,14 +128,13 @@ MUTANTS: Final = (
         (
             rewrite(
                 _Loader,
-                "_recover_segment",
+                "_cut",
                 (
-                    "    segment.size = position\n",
-                    "    from klamm.proto.records.batch import HEADER_SIZE, parse_header\n"
-                    "    if position + HEADER_SIZE <= size:\n"
-                    "        header = parse_header(segment.pread(position, HEADER_SIZE))\n"
-                    "        expected, position, flaw = header.next_offset, size, ''\n"
-                    "    segment.size = position\n",
+                    "    if position < segment.size:\n",
+                    "    if position + HEADER_SIZE <= segment.size:\n"
+                    "        end_offset = parse_header(segment.pread(position, HEADER_SIZE)).next_offset\n"
+                    "        found.ranges = []\n"
+                    "    elif position < segment.size:\n",
                 ),
             ),
         ),

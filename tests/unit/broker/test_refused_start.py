@@ -93,7 +93,8 @@ def test_a_link_to_the_folder_of_an_apache_kafka(folder: Path, tmp_path: Path) -
 
 
 def test_the_folder_of_an_apache_kafka_that_lost_its_meta_properties(folder: Path) -> None:
-    (folder / "meta.properties").unlink()
+    for path in folder.glob("meta.properties*"):
+        path.unlink()
     asyncio.run(refused(folder, LogDirectoryError, r"has partitions \(orders-0.*\) but no meta.properties"))
 
 

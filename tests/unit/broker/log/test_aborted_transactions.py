@@ -268,7 +268,7 @@ class TestManyEntries:
     def test_a_search_finds_what_a_look_at_every_entry_finds(self, seed: int) -> None:
         random, disk = Random(seed), FakeFileSystem()
         disk.make_folder(DIRECTORY)
-        found = AbortedTransactions(disk, DIRECTORY, lambda _: ())
+        found = AbortedTransactions(disk, DIRECTORY, lambda _: (), lambda error: pytest.fail(str(error)))
         markers: list[AbortMarker] = []
         open_since: dict[int, int] = {}
         offset = segment = 0

@@ -64,19 +64,16 @@ def test_rule_27_what_cannot_be_cut_off_marks_the_log_as_failed(disk: FakeFileSy
     assert content(again) == content(log)
 
 
-def test_rule_27_an_index_that_went_bad_fails_the_log_and_costs_nothing(
-    disk: FakeFileSystem, log: PartitionLog
-) -> None:
+def test_rule_40_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: FakeFileSystem, log: PartitionLog) -> None:
     before = content(log)
     log.close()
     log = reopened(disk, clean=True, recovery_point=10)
-    log._segments.active.load_largest()
     path = log._segments.active.time_index.path
     disk.files[path].data += b"x"  # the file has changed since it was checked
-    with pytest.raises(KafkaStorageError, match="not a multiple"):
-        for _ in range(10):
-            append(log, b"new" * 20, timestamp=5_000)
-    assert log.failure is not None
+    for _ in range(10):
+        append(log, b"new" * 20, timestamp=5_000)
+    assert log.failure is None
+    assert log.offset_for_timestamp(5_000) == (5_000, 10)
     again = reopened(disk)
     assert content(again) == content(log)
     assert content(again).startswith(before)

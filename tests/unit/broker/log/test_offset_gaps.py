@@ -101,6 +101,7 @@ def test_rule_18_without_the_marker_a_gap_is_damage(disk: FakeFileSystem) -> Non
     gappy(disk, *PLACES)
     disk.crash()
     disk.remove(MARKER)
+    disk.remove(f"{MARKER}.copy")
     assert reopened(disk).log_end_offset == 0
 
 

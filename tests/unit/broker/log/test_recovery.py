@@ -153,8 +153,8 @@ def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_a_flush_vouched_for
 
 
 @pytest.mark.slow
-def test_rule_18_a_flipped_bit_ends_the_log_there_when_the_stop_was_not_clean() -> None:
-    whole, _ = _expected()
+def test_rule_18_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
+    whole, expected = _expected()
     disk = FakeFileSystem()
     _fill(new_log(disk))
     sizes = {path: len(file.data) for path, file in sorted(disk.files.items()) if path.endswith(".log")}
@@ -164,7 +164,14 @@ def test_rule_18_a_flipped_bit_ends_the_log_there_when_the_stop_was_not_clean() 
         for bit in (*range(61 * 8), size * 4, size * 8 - 1):
             damaged = disk.copy()
             damaged.flip_bit(path, bit)
-            _check_prefix(reopened(damaged), whole)
+            log = reopened(damaged)
+            if not log.damage:
+                _check_prefix(log, whole)
+                continue
+            (hole,) = log.damage.ranges
+            assert (hole.first_offset, hole.end_offset) in offsets(whole)
+            assert content(log, 0, hole.first_offset) == content(expected, 0, hole.first_offset)
+            assert content(log, hole.end_offset) == content(expected, hole.end_offset)
 
 
 def test_a_flipped_bit_is_never_served() -> None:
@@ -265,8 +272,8 @@ def test_segments_below_the_recovery_point_are_not_scanned() -> None:
     log.close()
     end = log.log_end_offset
     disk.flip_bit(f"{DIRECTORY}/{0:020d}.log", 8 * 100)
-    assert reopened(disk, recovery_point=end - 1).log_end_offset == end
-    assert reopened(disk, recovery_point=0).log_end_offset < end
+    assert not reopened(disk, recovery_point=end - 1).damage
+    assert reopened(disk, recovery_point=0).damage
 
 
 @pytest.mark.parametrize("clean", [True, False])

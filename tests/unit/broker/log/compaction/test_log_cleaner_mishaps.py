@@ -213,10 +213,10 @@ def test_no_more_is_read_for_a_topic_that_is_no_longer_compacted(monkeypatch: py
     before, files = records(disk.log), []
     opened = disk.disk.open
 
-    def reconfigure(path: str, *, create: bool = False) -> int:
+    def reconfigure(path: str, *, create: bool = False, read_only: bool = False) -> int:
         disk.log.update_config(replace(COMPACTED, compacted=False))
         files.append(path)
-        return opened(path, create=create)
+        return opened(path, create=create, read_only=read_only)
 
     monkeypatch.setattr(disk.disk, "open", reconfigure)
     assert not disk.clean()

@@ -165,6 +165,12 @@ def test_torn_checkpoints_lose_nothing(place: Place) -> None:
                     del damaged.files["/data/.kafka_cleanshutdown"]
                 log = opened((damaged, place[1])).logs[KEY]
                 assert content(log, 3) == before
+                assert log.log_start_offset == 3
+                damaged.crash()
+                damaged.files[f"/data/{name}"].data = bytearray(text[:size])
+                damaged.files["/data/klamm-checkpoint"].data.clear()
+                log = opened((damaged, place[1])).logs[KEY]
+                assert content(log, 3) == before
                 assert log.log_start_offset == (0 if name.startswith("log-start") else 3)
 
 
@@ -236,10 +242,11 @@ def test_the_cluster_id_comes_with_the_first_contact(place: Place) -> None:
     assert opened(place).cluster_id == "one"
 
 
-def test_damaged_meta_properties_stop_the_node(place: Place) -> None:
+def test_damaged_meta_properties_without_a_copy_stop_the_node(place: Place) -> None:
     disk, _ = place
     stop(opened(place))
     text = bytes(disk.files["/data/meta.properties"].data)
+    del disk.files["/data/meta.properties.copy"]
     for damage in (b"", text[: len(text) // 2], b"version=7\n", b"\xff\xfe"):
         disk.files["/data/meta.properties"].data = bytearray(damage)
         with pytest.raises(LogDirectoryError, match=r"meta\.properties"):
@@ -549,8 +556,11 @@ def test_rule_24_data_that_lost_its_topic_id_is_set_aside(place: Place) -> None:
     disk, _ = place
     filled(place)
     disk.crash()
-    del disk.files["/data/t-0/partition.metadata"]
-    assert not opened(place).logs
+    for path in [path for path in disk.files if path.endswith(("partition.metadata", ".summary"))]:
+        del disk.files[path]
+    manager = opened(place)
+    assert not manager.logs
+    assert [short.drops_records for short in manager.short_logs.values()] == [True]
     (stray,) = [path for path in disk.folders if path.endswith("-stray")]
     assert f"{stray}/{0:020d}.log" in disk.files
 

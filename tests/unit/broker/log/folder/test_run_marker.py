@@ -91,7 +91,7 @@ def all_but_a_few_bytes_of_the_last_batch_gone(disk: FakeFileSystem) -> None:
 
 
 @pytest.mark.parametrize("damage", [torn, all_but_a_few_bytes_of_the_last_batch_gone])
-def test_a_batch_that_was_not_written_to_its_end_is_what_kill_9_leaves(
+def test_rule_19_a_half_written_batch_may_be_what_is_left_of_a_longer_log(
     damage: Callable[[FakeFileSystem], None],
 ) -> None:
     disk = FakeFileSystem()
@@ -99,12 +99,13 @@ def test_a_batch_that_was_not_written_to_its_end_is_what_kill_9_leaves(
     disk.crash()
     damage(disk)
     again = opened(disk)
-    assert again.killed_broker_epoch == 7
+    assert again.killed_broker_epoch is None
     assert again.logs[KEY].log_end_offset == 9
 
 
-def flipped_in_the_middle(disk: FakeFileSystem) -> None:
-    disk.flip_bit(LOG, 8 * (len(disk.files[LOG].data) // 2))
+def zeros_from_the_middle_on(disk: FakeFileSystem) -> None:
+    data = disk.files[LOG].data
+    data[len(data) // 2 :] = bytes(len(data) - len(data) // 2)
 
 
 def flipped_in_the_last_batch(disk: FakeFileSystem) -> None:
@@ -115,7 +116,7 @@ def zeros_behind_it(disk: FakeFileSystem) -> None:
     disk.files[LOG].data.extend(bytes(500))
 
 
-@pytest.mark.parametrize("damage", [flipped_in_the_middle, flipped_in_the_last_batch, zeros_behind_it])
+@pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
 def test_rule_19_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callable[[FakeFileSystem], None]) -> None:
     disk = FakeFileSystem()
     registered(disk)
@@ -124,7 +125,7 @@ def test_rule_19_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callabl
     assert opened(disk).killed_broker_epoch is None
 
 
-@pytest.mark.parametrize("damage", [flipped_in_the_middle, flipped_in_the_last_batch, zeros_behind_it])
+@pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
 def test_rule_19_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[FakeFileSystem], None]) -> None:
     """The broker had not registered in between, so the controllers do not know of the truncation."""
     disk = FakeFileSystem()
@@ -147,7 +148,7 @@ def test_rule_19_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(cl
     if clean:
         assert asyncio.run(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     whole.crash()
-    flipped_in_the_middle(whole)
+    zeros_behind_it(whole)
     changes, was_killed = 0, True
     while was_killed:
         disk = whole.copy()

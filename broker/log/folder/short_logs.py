@@ -1,0 +1,67 @@
+"""Compares the logs that a start has loaded with what the checkpoints say of them (rules 19 and 40)."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ....proto.identifiers import Offset, TopicId, TopicPartition
+from ..log_table import LogTable
+from ..partition_log import PartitionLog
+from .offset_checkpoints import CheckpointedOffsets
+
+logger = logging.getLogger(__name__)
+
+
+class ShortLog(NamedTuple):
+    """A log that may lack records which it had before the start."""
+
+    reason: str  # a clause about the log
+    topic_id: TopicId | None  # None: unknown
+    missing_up_to: Offset = Offset(0)  # see `PartitionLog.missing_up_to`
+    drops_records: bool = False  # records are gone that may have been committed, whatever the checkpoint says
+
+
+def find_short_logs(
+    logs: LogTable, known: CheckpointedOffsets, set_aside: Iterable[TopicPartition], *, clean: bool
+) -> dict[TopicPartition, ShortLog]:
+    """If this finds any, the last stop counts as unclean. Then the controller elects this broker only after it has
+    compared the logs. `set_aside` are the logs that had lost their topic id.
+    """
+    found = {}
+    for log in logs.values():
+        if (short := _compare(log, known, clean=clean)) is not None:
+            found[log.topic_partition] = short
+    for name, recovery_point in known.recovery_points.items():
+        key, facts = logs.key_of(name), known.facts.get(name)
+        if key is not None and (facts is None or facts.topic_id == key.topic_id):
+            continue
+        committed = known.committed(name)
+        if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
+            found[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
+    for name in set_aside:
+        reason = "its folder had lost its topic id, and was set aside"
+        found[name] = ShortLog(reason, None, known.committed(name), drops_records=True)
+    for name, short in found.items():
+        logger.warning("log_may_be_short partition=%s reason=%s", name, short.reason)
+    return found
+
+
+def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> ShortLog | None:
+    name, end, shortening = log.topic_partition, log.log_end_offset, log.shortening
+    if not known.is_about(name, log.topic_id):
+        return (
+            None
+            if shortening is None
+            else ShortLog(shortening.reason, log.topic_id, Offset(0), shortening.drops_records)
+        )
+    committed = known.committed(name)
+    missing_up_to = committed if committed > end else Offset(0)
+    if shortening is not None:
+        return ShortLog(shortening.reason, log.topic_id, missing_up_to, shortening.drops_records)
+    recovery_point = known.recovery_points.get(name)
+    was = max(committed, recovery_point or 0)
+    if end < was or (clean and recovery_point is not None and end != recovery_point):
+        return ShortLog(f"it ends at offset {end}, and its checkpoint says {was}", log.topic_id, missing_up_to)
+    return None

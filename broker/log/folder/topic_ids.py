@@ -1,0 +1,67 @@
+"""Which topic a log's folder belongs to, if its `partition.metadata` may be damaged (rules 24 and 40).
+
+The file has no checksum. Two witnesses have one: the summaries of the segments in the same folder, and the checkpoint
+of the data folder, which forgets a name before another topic gets it. They count if the file is unreadable, or differs
+from them in one character. A wholly different id was written on purpose, or came with another log's folder.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+from ....cluster.process.file_system import FileSystem, is_out_of_space
+from ....proto.identifiers import TopicId, TopicPartition
+from ..checked_file import differs_slightly
+from ..checkpoints import PARTITION_METADATA, encode_uuid, read_topic_id, restore_topic_id
+from ..errors import CorruptFileError
+from ..rebuilt_files import RebuiltFiles
+from ..segments.segment import SUMMARY_SUFFIX
+from ..segments.segment_summary import read_summary
+
+logger = logging.getLogger(__name__)
+
+_RANDOM_BITS_MIN: Final = 24
+"""About 64 bits of a random id are set. Ids that somebody has counted up are alike without any damage."""
+
+
+def settle_topic_id(
+    file_system: FileSystem, directory: str, name: TopicPartition, checkpointed: TopicId | None, rebuilt: RebuiltFiles
+) -> TopicId | None:
+    """Returns the topic id of a log, and restores its file if need be; None if nothing shows whose the log is.
+
+    :raises OSError: the disk failed.
+    """
+    written = None
+    try:
+        written = read_topic_id(file_system, directory)
+    except CorruptFileError as error:
+        logger.error("partition_metadata_torn path=%s error=%s", directory, error)
+    if written is not None and written == checkpointed:
+        return written
+    witnesses = (_summarized(file_system, directory), checkpointed)
+    right = next((each for each in witnesses if each is not None), None)
+    if right is None or (written is not None and not is_damaged_id(written, right)):
+        return written
+    try:
+        restore_topic_id(file_system, directory, right)
+    except OSError as error:  # the scrub or the next start writes it
+        if not is_out_of_space(error):
+            raise
+    rebuilt.note(name, f"{directory}/{PARTITION_METADATA} is damaged or missing", "the summaries and the checkpoint")
+    return right
+
+
+def is_damaged_id(written: TopicId, right: TopicId) -> bool:
+    """True if `written` can only be `right` with one character changed."""
+    is_random = right.int.bit_count() >= _RANDOM_BITS_MIN
+    return is_random and differs_slightly(encode_uuid(written).encode(), encode_uuid(right).encode())
+
+
+def _summarized(file_system: FileSystem, directory: str) -> TopicId | None:
+    for name in sorted(file_system.list_folder(directory), reverse=True):
+        if name.endswith(SUMMARY_SUFFIX):
+            with suppress(CorruptFileError):
+                return read_summary(file_system, f"{directory}/{name}").topic_id
+    return None

@@ -1,0 +1,59 @@
+"""`<base offset>.summary`: what a segment and the small files beside it held when it stopped growing (rule 40).
+
+It has the checksums that Kafka's formats lack, and tells a missing `.txnindex` from a segment without aborted
+transactions. It is written when the segment is rolled, compacted or closed, and removed before it is truncated. It is
+never synced: a start reads the batches of a segment whose summary is missing or does not fit, so only time is lost.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from ....cluster.process.file_system import FileSystem
+from ....proto.identifiers import TopicId
+from ..checked_file import read_checked, with_checksum
+from ..epoch_cache import EpochEntry
+from ..errors import CorruptFileError
+
+_VERSION: Final = 0
+_FIELDS: Final = struct.Struct(">h16sqqqqqIIIII")
+_EPOCH: Final = struct.Struct(">iq")
+
+
+class SegmentSummary(NamedTuple):
+    """The content of the file. Checksums are CRC-32C."""
+
+    topic_id: TopicId
+    base_offset: int
+    end_offset: int
+    size: int
+    largest_timestamp: int
+    largest_offset: int
+    index_size: int
+    index_checksum: int
+    time_index_size: int
+    time_index_checksum: int
+    aborts_checksum: int  # 0: there is no `.txnindex`
+    epochs: tuple[EpochEntry, ...]
+
+    def encode(self) -> bytes:
+        """Returns the bytes of the file."""
+        fields = _FIELDS.pack(_VERSION, self.topic_id.bytes, *self[1:-1])
+        return with_checksum(fields + b"".join([_EPOCH.pack(*entry) for entry in self.epochs]))
+
+
+def read_summary(file_system: FileSystem, path: str) -> SegmentSummary:
+    """:raises CorruptFileError: the file is missing or damaged. :raises OSError: see `read_small_file`."""
+    try:
+        data = read_checked(file_system, path)
+        version, topic_id, *numbers = _FIELDS.unpack_from(data)
+        epochs = tuple(map(EpochEntry._make, _EPOCH.iter_unpack(data[_FIELDS.size :])))
+    except FileNotFoundError as error:
+        raise CorruptFileError(f"{path} is missing") from error
+    except struct.error as error:
+        raise CorruptFileError(f"{path} has another format") from error
+    if version != _VERSION:
+        raise CorruptFileError(f"{path} has version {version}; only {_VERSION} is known")
+    return SegmentSummary._make((UUID(bytes=topic_id), *numbers, epochs))

@@ -1,0 +1,119 @@
+"""Tells the status what a start has found in the data folder, and follows up on logs that are short (rule 40).
+
+from         to          when
+-            missing     the log ends below the high watermark of its checkpoint
+missing      -           it has copied the records from a leader
+missing      lost        it leads, or is in sync, without them: new records get their offsets
+lost         -           it has copied them from a later leader after all; or a day has passed
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...proto.identifiers import NONE_ID, Offset
+from ..log.folder.manager import LogManager
+from ..log.folder.short_logs import ShortLog
+from .partition import Partition
+from .problems import ProblemKind, ReplicaProblems
+
+logger = logging.getLogger(__name__)
+
+LOSS_SHOWN_MS: Final = 86_400_000
+"""Nothing can end a loss, so the status shows it for this long."""
+
+
+@dataclass(slots=True)
+class _Watched:
+    partition: Partition
+    short: ShortLog
+    lost_in_epoch: int | None = None
+    until_ms: int = 0
+
+
+class MissingRecords:
+    """One per broker. Lives on the event loop."""
+
+    def __init__(self, log_manager: LogManager, problems: ReplicaProblems, clock: Clock) -> None:
+        self._log_manager = log_manager
+        self._problems = problems
+        self._clock = clock
+        self._watched: dict[Partition, _Watched] = {}
+
+    def replica_created(self, partition: Partition) -> None:
+        """Call this before a replica gets its first role."""
+        log = partition.log
+        short = self._log_manager.short_logs.pop(log.topic_partition, None)
+        if short is None or short.topic_id not in (None, log.topic_id):
+            return
+        end = log.log_end_offset
+        message = f"At the start, the log was found to be short: {short.reason}."
+        self._problems.note(*log.topic_partition, ProblemKind.LOG_SHORTENED, message, first_offset=end)
+        if log.missing_up_to:
+            self._problems.report(
+                *log.topic_partition,
+                ProblemKind.RECORDS_MISSING,
+                f"Committed records are missing on this replica: {short.reason}. It copies them as soon as a replica "
+                "that has them leads. If one is stopped, start it.",
+                first_offset=end,
+                end_offset=log.missing_up_to,
+            )
+        if log.missing_up_to or short.drops_records:
+            self._watched[partition] = _Watched(partition, short)
+
+    def tick(self) -> None:
+        """Call this every second or so."""
+        for name, message in self._log_manager.rebuilt.take():
+            self._problems.note(*(name or ("", NONE_ID)), ProblemKind.FILE_REBUILT, message)
+        for partition in tuple(self._watched):
+            self.check(partition)
+
+    def check(self, partition: Partition) -> None:
+        """Call this when a replica has become the leader, before it takes new records in the place of missing ones."""
+        watched = self._watched.get(partition)
+        if watched is not None and (partition.closed is not None or not self._follow_up(watched)):
+            del self._watched[partition]
+
+    def _follow_up(self, watched: _Watched) -> bool:
+        """Returns False if there is nothing to watch any more."""
+        partition, up_to = watched.partition, watched.short.missing_up_to
+        log = partition.log
+        if watched.lost_in_epoch is not None:
+            epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if 0 < up_to <= log.log_end_offset else None
+            if self._clock.monotonic_ms() < watched.until_ms and (epoch is None or epoch >= watched.lost_in_epoch):
+                return True
+            self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_LOST)
+            return False
+        is_whole = 0 < up_to <= log.log_end_offset
+        if not is_whole and not (partition.in_isr and partition.leader_id is not None):
+            return True
+        log.missing_up_to = Offset(0)
+        self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
+        # Records of which nobody knows that they were committed count only if no other replica could have them.
+        if is_whole or not (up_to or partition.replication_factor == 1):
+            return False
+        self._report_loss(watched)
+        return True
+
+    def _report_loss(self, watched: _Watched) -> None:
+        partition, short = watched.partition, watched.short
+        log = partition.log
+        watched.lost_in_epoch = partition.leader_epoch or 0
+        watched.until_ms = self._clock.monotonic_ms() + LOSS_SHOWN_MS
+        first = log.log_end_offset
+        logger.error("records_lost partition=%s from=%d to=%d", partition, first, short.missing_up_to or NONE_ID)
+        what = (
+            "Committed records were lost" if short.missing_up_to else "Records were lost that may have been committed"
+        )
+        self._problems.report(
+            *log.topic_partition,
+            ProblemKind.RECORDS_LOST,
+            f"{what}: the log was damaged ({short.reason}), and the leader has no copy. New records get their offsets, "
+            f"so reset consumers that are past offset {first}. See klamm set-aside list and your backups for the lost "
+            "ones. This is shown for a day, or until the broker is restarted.",
+            first_offset=first,
+            end_offset=short.missing_up_to or NONE_ID,
+        )

@@ -1,0 +1,53 @@
+"""Planted bugs in what a broker does with damaged files when it starts (rule 40)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.broker.log.aborted_transactions import AbortedTransactions
+from klamm.broker.log.folder.offset_checkpoints import OffsetCheckpoints
+from klamm.broker.log.recovery import _Loader
+from simulator.mutants.mutant import Mutant, rewrite
+
+MUTANTS: Final = (
+    Mutant(
+        "recovery_cuts_at_damage",
+        "A start cuts the log at the first damaged batch, whatever follows it, and keeps no copy.",
+        "The batches after it may be the last whole copies of their records.",
+        (40, 45),
+        (
+            rewrite(
+                _Loader,
+                "_ends_log",
+                ("if damage.first_offset == damage.end_offset:", "if damage.end_offset:"),
+                ("segment is self._segments[-1] or", "damage.end_offset > self._start or"),
+            ),
+            rewrite(_Loader, "_cut", ("if not is_torn and self._set_aside is not None:", "if False:")),
+        ),
+        damage=("segments",),
+    ),
+    Mutant(
+        "missing_first_segment_passes",
+        "A start takes a missing first segment for the work of retention.",
+        "The replica has a later log start than anybody asked for, and never gets the records back.",
+        (40, 45),
+        (rewrite(_Loader, "_find_start", ("if start < first and", "if False and")),),
+        damage=("segments",),
+    ),
+    Mutant(
+        "transaction_index_believed",
+        "A start believes a `.txnindex` without its checksum, and takes a missing one for a segment without aborts.",
+        "Consumers with read_committed get aborted records.",
+        (40, 45, "T3", "T18"),
+        (rewrite(AbortedTransactions, "load", ("if checksum not in (None, index.checksum):", "if False:")),),
+        damage=("files",),
+    ),
+    Mutant(
+        "log_start_checkpoint_believed",
+        "A start believes the log starts in Kafka's checkpoint, which has no checksum.",
+        "One flipped bit hides or deletes records.",
+        (40, 45),
+        (rewrite(OffsetCheckpoints, "read", ("starts[each] = log.log_start_offset", "pass")),),
+        damage=("files",),
+    ),
+)

@@ -1,0 +1,504 @@
+"""Rule 40: any one file of a data folder may be damaged. Nothing wrong is served, and nothing is missing in silence."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from random import Random
+from uuid import UUID
+
+import pytest
+from harness.fake_clock import FakeClock
+from harness.fake_file_system import FakeFileSystem
+from harness.keyed_logs import append_keyed, run_in_line
+from harness.log_builder import append, content, end, offsets, write
+from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.partition_log import PartitionLog
+from klamm.cluster.process.file_system import RealFileSystem
+from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
+
+KEY = TopicIdPartition(UUID("5f1c9a7e-3b42-4d86-9e07-c1a2b3d4e5f6"), 0)
+COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
+CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=100, retention_ms=None)
+CONFIGS = {"t": CONFIG, "c": replace(CONFIG, compacted=True, min_cleanable_dirty_ratio=0.0)}
+STOPS = ("clean", "killed", "rebooted")
+RUN_MARKER = "/data/.klamm_run"
+
+
+def opened(disk: FakeFileSystem) -> LogManager:
+    return LogManager.open(
+        "/data", node_id=BrokerId(1), clock=FakeClock(), file_system=disk, log_config_of=CONFIGS.__getitem__
+    )
+
+
+def fill(manager: LogManager, rounds: range) -> None:
+    """Transactions of two producers that overlap, under three leaders; and a log that is compacted."""
+    log, compacted = (
+        manager.create(name, key.topic_id, 0, CONFIGS[name])
+        for name, key in zip("tc", (KEY, COMPACTED_KEY), strict=True)
+    )
+    for number in rounds:
+        epoch = number // 3
+        write(log, 1, b"one", b"two", sequence=2 * number, leader_epoch=epoch)
+        if number:
+            end(log, 2, commits=number % 2 == 0, leader_epoch=epoch)
+        append(log, b"plain", epoch=epoch, timestamp=2_000 + number)
+        write(log, 2, b"three", sequence=number, leader_epoch=epoch)
+        end(log, 1, commits=number % 3 == 0, leader_epoch=epoch)
+        for key in (b"same", b"%d" % number, b"same", b"%d!" % number):
+            append_keyed(compacted, (key, b"x" * 60), epoch=epoch)
+    log.advance_log_start_to(Offset(2))
+    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    for each in (log, compacted):
+        run_in_line(each.flush_if_due())
+    compacted.will_be_cleaned_by(compacted.log_end_offset)
+    if rounds.start == 0:
+        assert run_in_line(manager.cleaner.clean_filthiest())
+    manager.checkpointer.write()
+
+
+@cache
+def _history(stop: str) -> tuple[FakeFileSystem, dict[str, bytes]]:
+    disk = FakeFileSystem()
+    manager = opened(disk)
+    manager.set_cluster_id("cluster")
+    fill(manager, range(5))
+    assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(6)))
+    older = disk.contents()
+    manager = opened(disk)
+    run_in_line(manager.note_registered(BrokerEpoch(7)))
+    fill(manager, range(5, 9))
+    if stop == "clean":
+        assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    return disk, older
+
+
+def stopped(stop: str) -> FakeFileSystem:
+    """The folder after this kind of stop. A reboot has happened to lose nothing."""
+    original = _history(stop)[0]
+    disk = original.copy()
+    disk.files["/data/.lock"].number = original.files["/data/.lock"].number
+    if stop == "rebooted":
+        disk.power_cut(Random(0))
+    return disk
+
+
+def served(manager: LogManager) -> list[object]:
+    """All that anybody can learn from the logs."""
+    seen: list[object] = [manager.log_dir_id, manager.cluster_id]
+    for log in (manager.logs[KEY], manager.logs[COMPACTED_KEY]):
+        start, end_offset = log.log_start_offset, log.log_end_offset
+        seen += [start, end_offset, content(log), log.epoch_cache.entries, log.cleaned_by, bool(log.damage)]
+        seen += [log.aborted_transactions(start, end_offset), log.last_stable_offset(end_offset)]
+        seen += [[log.offset_for_timestamp(2_000 + number) for number in range(10)]]
+        seen += [[segment.largest for segment in log.segments]]
+        seen += [
+            [
+                (each, [batch[:4] for batch in log.producer_states.get(each).batches])
+                for each in sorted(log.producer_states)
+            ]
+        ]  # type: ignore[union-attr]
+    return seen
+
+
+def vouches(manager: LogManager) -> bool:
+    return 7 in (manager.previous_broker_epoch, manager.killed_broker_epoch)
+
+
+def small_files(disk: FakeFileSystem) -> list[str]:
+    return sorted(path for path in disk.files if not path.endswith((".log", ".lock", ".deleted")))
+
+
+def samples(disk: FakeFileSystem) -> list[str]:
+    """All small files but those of some segments in the middle."""
+    spared = [path[:-3] for path in (*segments_of(disk, "t")[2:-1], *segments_of(disk, "c")[1:])]
+    return [path for path in small_files(disk) if not path.startswith(tuple(spared))]
+
+
+def damages(
+    path: str, data: bytes, older: bytes | None, flips: int
+) -> Iterator[tuple[str, Callable[[FakeFileSystem], None]]]:
+    yield "missing", lambda disk: disk.overwrite(path, None)
+    if not data:
+        return
+    yield "unreadable", lambda disk: disk.fail_sector(path, 0, len(data))
+    for other in sorted({b"", data[: len(data) // 2], data[:-1], data if older is None else older} - {data}):
+        yield f"replaced by {other[:60]!r}", lambda disk, other=other: disk.overwrite(path, other)  # type: ignore[misc]
+    for bit in Random(path).sample(range(8 * len(data)), min(flips, 8 * len(data))):
+        yield f"bit {bit}", lambda disk, bit=bit: disk.flip_bit(path, bit)  # type: ignore[misc]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", STOPS)
+def test_rule_40_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
+    whole, older = stopped(stop), _history(stop)[1]
+    expected = served(opened(stopped(stop)))
+    kinds = {path.rpartition("/")[2].lstrip("0123456789") for path in small_files(whole)}
+    assert kinds >= {".index", ".timeindex", ".txnindex", ".snapshot", ".summary", "offset-gaps", "klamm-checkpoint"}
+    for path in samples(whole):
+        for what, damage in damages(path, whole.contents()[path], older.get(path), 2 if "000" in path else 6):
+            disk = stopped(stop)
+            damage(disk)
+            manager = opened(disk)
+            assert served(manager) == expected, f"{path}: {what}"
+            assert all(manager.logs.high_watermark(key) <= log.log_end_offset for key, log in manager.logs.items())
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize("ending", ["index", ".txnindex", ".snapshot", ".summary", "-checkpoint"])
+def test_rule_40_all_files_of_a_kind_may_be_deleted(stop: str, ending: str) -> None:
+    expected, disk = served(opened(stopped(stop))), stopped(stop)
+    for path in [path for path in disk.files if path.endswith(ending) and path.count("/") == 3]:
+        disk.overwrite(path, None)
+    manager = opened(disk)
+    assert served(manager) == expected
+    assert vouches(manager) == (stop != "rebooted")
+    assert ending == ".snapshot" or stop == "rebooted" or list(manager.rebuilt.take())
+    disk.crash()
+    again = opened(disk)
+    assert served(again) == expected
+    assert not list(again.rebuilt.take())
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_nothing_is_rebuilt_or_missed_in_a_whole_folder(stop: str) -> None:
+    manager = opened(stopped(stop))
+    assert (list(manager.rebuilt.take()), manager.short_logs, vouches(manager)) == ([], {}, stop != "rebooted")
+
+
+def test_a_clean_start_reads_no_segment_and_no_index() -> None:
+    disk = stopped("clean")
+    for path in disk.files:
+        if path.endswith((".log", ".index", ".timeindex")):
+            disk.fail_sector(path, 0, 1_000)
+    manager = opened(disk)
+    assert vouches(manager) and not list(manager.rebuilt.take())
+    assert not any(log.damage for log in manager.logs.values())
+
+
+def check_all(manager: LogManager) -> None:
+    for log in manager.logs.values():
+        for segment in tuple(log.segments):
+            log.check_indexes(segment, is_wrong=False)
+    manager.checkpointer.files.verify()
+    manager.checkpointer.write()
+
+
+@pytest.mark.slow
+def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_mends_it() -> None:
+    whole = stopped("clean")
+    manager = opened(whole)
+    manager.checkpointer.write()
+    expected, before = served(manager), whole.contents()
+    for path in samples(whole):
+        is_read_at_the_start_only = "meta.properties" in path or path == RUN_MARKER
+        is_summary_of_active = path.endswith(".summary") and path == max(
+            each for each in before if each.endswith(".summary") and each[:8] == path[:8]
+        )
+        for what, damage in damages(path, before[path], None, 1) if not is_read_at_the_start_only else ():
+            if what.startswith("replaced") and what != "replaced by b''":
+                continue
+            disk = stopped("clean")
+            manager = opened(disk)
+            manager.checkpointer.write()
+            damage(disk)
+            if what != "missing":
+                assert served(manager) == expected, f"{path}: {what}"
+            check_all(manager)
+            assert served(manager) == expected, f"{path}: {what}"
+            if not path.endswith(".snapshot") and not is_summary_of_active:
+                for log in manager.logs.values():
+                    log.segments.active.write_indexes(final=False)
+                # An index that is rebuilt has its entries at other batches, if the segment grew across a restart.
+                is_index = path.endswith((".index", ".timeindex"))
+                assert is_index or disk.contents()[path] == before[path], f"{path}: {what}"
+                assert list(manager.rebuilt.take()), f"{path}: {what}"
+                check_all(manager)
+                assert not list(manager.rebuilt.take()), f"{path}: {what}"
+
+
+def test_rule_40_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_silence() -> None:
+    disk = stopped("clean")
+    log = opened(disk).logs[KEY]
+    path = segments_of(disk, "t")[1]
+    disk.flip_bit(path, 8 * 50)  # in a producer id
+    disk.overwrite(path.replace(".log", ".txnindex"), None)
+    with pytest.raises(LogCorruptError):
+        log.aborted_transactions(Offset(base_of(path)), log.log_end_offset)
+    assert log.damage.aborts_unknown == (base_of(path), base_of(segments_of(disk, "t")[2]))
+
+
+def test_rule_40_a_flush_goes_on_without_files_that_somebody_has_deleted() -> None:
+    disk = stopped("clean")
+    manager = opened(disk)
+    log = manager.logs[KEY]
+    while log.recovery_point >= log.segments.active.base_offset:
+        append(log, b"x" * 200, epoch=9)
+    for path in small_files(disk):
+        if "/t-0/" in path and not path.endswith(".snapshot"):
+            disk.overwrite(path, None)
+    run_in_line(log.flush())
+    before = served(manager)
+    disk.crash()
+    assert served(opened(disk)) == before
+
+
+# -- segments
+
+
+def segments_of(disk: FakeFileSystem, name: str) -> list[str]:
+    return sorted(path for path in disk.files if path.startswith(f"/data/{name}-0/") and path.endswith(".log"))
+
+
+def base_of(path: str) -> int:
+    return int(path[-24:-4])
+
+
+def lose_segment(disk: FakeFileSystem, path: str) -> None:
+    for each in [each for each in disk.files if each.startswith(path[:-3])]:
+        disk.overwrite(each, None)
+
+
+def ranges(log: PartitionLog) -> list[tuple[int, int]]:
+    return [(each.first_offset, each.end_offset) for each in log.damage.ranges]
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
+@pytest.mark.parametrize("number", [0, 1])
+def test_rule_40_a_missing_segment_is_a_damaged_range(stop: str, name: str, key: TopicIdPartition, number: int) -> None:
+    whole, disk = opened(stopped(stop)).logs[key], stopped(stop)
+    paths = segments_of(disk, name)
+    lose_segment(disk, paths[number])
+    first, following = max(base_of(paths[number]), whole.log_start_offset), base_of(paths[number + 1])
+    for _ in range(2):
+        manager = opened(disk)
+        log = manager.logs[key]
+        assert ranges(log) == [(first, following)]
+        assert (log.log_start_offset, log.log_end_offset) == (whole.log_start_offset, whole.log_end_offset)
+        assert content(log, following) == content(whole, following)
+        assert log.epoch_cache.entries == whole.epoch_cache.entries
+        assert not manager.short_logs
+        with pytest.raises(LogCorruptError):
+            log.read(Offset(first), max_bytes=1, end_offset=log.log_end_offset)
+        disk.crash()
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_rule_40_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> None:
+    whole, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
+    path, following = segments_of(disk, "t")[1:3]
+    found = offsets(disk.contents()[path])
+    disk.overwrite(path, disk.contents()[path][:-1])
+    log = opened(disk).logs[KEY]
+    assert ranges(log) == [(found[-1][0], base_of(following))]
+    assert (log.damage.aborts_unknown, log.damage.producers_unknown_from) == (None, None)
+    assert len(log.aborted) == len(whole.aborted)
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
+    disk = stopped(stop)
+    log = opened(disk).logs[KEY]
+    log.advance_log_start_to(Offset(base_of(segments_of(disk, "t")[2])))
+    assert log.delete_old_segments(0, log.log_end_offset) == 2
+    disk.crash()
+    again = opened(disk).logs[KEY]
+    assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
+
+
+def with_unsynced_batches(stop: str) -> tuple[FakeFileSystem, str, int]:
+    """Returns the folder, a segment with ten batches of which no checkpoint knows, and the size of each."""
+    disk = FakeFileSystem()
+    manager = opened(disk)
+    run_in_line(manager.note_registered(BrokerEpoch(7)))
+    log = manager.create("t", KEY.topic_id, 0, LogConfig())
+    for number in range(10):
+        append(log, b"value %d" % number, epoch=2, producer_id=5, base_sequence=number)
+    disk.crash()
+    if stop == "rebooted":
+        disk.overwrite(RUN_MARKER, None)
+    return disk, log.segments.active.path, log.size_bytes // 10
+
+
+@pytest.mark.parametrize("stop", ["killed", "rebooted"])
+@pytest.mark.parametrize("byte", [7, 9, 11, 16, 18, 26, 70])  # offset, length twice, magic, CRC, count, value
+def test_rule_40_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byte: int) -> None:
+    disk, path, size = with_unsynced_batches(stop)
+    disk.flip_bit(path, 8 * (3 * size + byte) + 2)
+    for _ in range(2):
+        manager = opened(disk)
+        log = manager.logs[KEY]
+        assert (ranges(log), log.log_end_offset, log.damage.producers_unknown_from) == ([(3, 4)], 10, 3)
+        assert offsets(content(log, 4)) == [(offset, offset + 1) for offset in range(4, 10)]
+        assert vouches(manager) == (stop == "killed")
+        disk.crash()
+
+
+def set_aside(disk: FakeFileSystem) -> list[bytes]:
+    return [data for path, data in sorted(disk.contents().items()) if "-stray/" in path and path.endswith(".log")]
+
+
+@pytest.mark.parametrize("stop", ["killed", "rebooted"])
+def test_rule_18_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_rest_is_kept(stop: str) -> None:
+    disk, path, size = with_unsynced_batches(stop)
+    disk.files[path].data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
+    rest = disk.contents()[path][3 * size :]
+    log = opened(disk).logs[KEY]
+    expected = ([(3, 5)], 10, []) if stop == "killed" else ([], 3, [rest])
+    assert (ranges(log), log.log_end_offset, set_aside(disk)) == expected
+
+
+@pytest.mark.parametrize("byte", [9, 70], ids=["length", "value"])
+def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_broker_does_not_vouch(byte: int) -> None:
+    disk, path, size = with_unsynced_batches("killed")
+    disk.flip_bit(path, 8 * (9 * size + byte))
+    last = disk.contents()[path][9 * size :]
+    manager = opened(disk)
+    assert (manager.logs[KEY].log_end_offset, vouches(manager), set_aside(disk)) == (9, False, [last])
+    assert manager.short_logs[TopicPartition("t", 0)].drops_records
+
+
+@pytest.mark.parametrize("stop", ["killed", "clean"])
+@pytest.mark.parametrize("byte", [12, 13, 15])
+@pytest.mark.parametrize("number", [0, 4, 9])
+def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_not_believed(stop: str, byte: int, number: int) -> None:
+    disk, path, size = with_unsynced_batches("killed")
+    whole = disk.contents()[path]
+    if stop == "clean":
+        assert run_in_line(opened(disk).shutdown(broker_epoch=BrokerEpoch(7)))
+        disk.overwrite(path.replace(".log", ".index"), None)  # or the start would not read the batches
+    disk.flip_bit(path, 8 * (number * size + byte))
+    manager = opened(disk)
+    log = manager.logs[KEY]
+    assert (content(log), log.epoch_cache.entries) == (whole, ((2, 0),))
+    assert vouches(manager) == (number < 9)
+
+
+# -- logs that may be short
+
+
+def cut_last_segment(disk: FakeFileSystem) -> None:
+    path = segments_of(disk, "t")[-1]
+    data = disk.contents()[path]
+    disk.overwrite(path, data[: 12 + int.from_bytes(data[8:12], "big")])
+
+
+def lose_last_segment(disk: FakeFileSystem) -> None:
+    lose_segment(disk, segments_of(disk, "t")[-1])
+
+
+def lose_log(disk: FakeFileSystem) -> None:
+    disk.lose_folder("/data/t-0")
+
+
+def restore_older_log(disk: FakeFileSystem) -> None:
+    lose_log(disk)
+    for path, data in _history("clean")[1].items():
+        if "/t-0/" in path:
+            disk.overwrite(path, data)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed"])
+@pytest.mark.parametrize("damage", [cut_last_segment, lose_last_segment, lose_log, restore_older_log])
+def test_rule_40_a_short_log_is_not_vouched_for_and_knows_what_was_committed(
+    stop: str, damage: Callable[[FakeFileSystem], None]
+) -> None:
+    committed, disk = opened(stopped(stop)).logs[KEY].log_end_offset, stopped(stop)
+    damage(disk)
+    for _ in range(3):
+        manager = opened(disk)
+        assert not vouches(manager)
+        log = manager.create("t", KEY.topic_id, 0, CONFIG)
+        assert log.log_end_offset < log.missing_up_to == committed
+        append(log, b"not committed", epoch=20)
+        manager.checkpointer.write()
+        assert manager.logs.high_watermark(KEY) < log.log_end_offset
+        disk.crash()
+
+
+def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_vouched_for() -> None:
+    disk, older = stopped("clean"), _history("clean")[1]
+    for path, data in older.items():
+        if path.endswith("-checkpoint") and path.count("/") == 2:
+            disk.overwrite(path, data)
+    assert not vouches(opened(disk))
+
+
+def test_rule_40_the_markers_vouch_for_nothing_in_an_emptied_folder() -> None:
+    disk = stopped("clean")
+    for path in [path for path in disk.files if not path.startswith(("/data/.", "/data/meta.properties"))]:
+        disk.overwrite(path, None)
+    assert not vouches(opened(disk))
+
+
+def test_rule_40_a_copy_that_was_made_while_the_broker_ran_is_not_vouched_for() -> None:
+    assert vouches(opened(stopped("killed")))
+    assert not vouches(opened(stopped("killed").copy()))
+
+
+def test_a_file_has_another_id_than_its_copy(tmp_path: Path) -> None:
+    one, other, disk = tmp_path / "one", tmp_path / "other", RealFileSystem()
+    one.touch()
+    first = disk.file_id(str(one))
+    shutil.copy2(one, other)
+    assert disk.file_id(str(one)) == first != disk.file_id(str(other))
+    assert disk.file_id(str(tmp_path / "none")) is None
+
+
+def test_rule_40_a_young_log_gets_its_topic_id_back_from_the_metadata() -> None:
+    disk, _, _ = with_unsynced_batches("killed")
+    disk.flip_bit("/data/t-0/partition.metadata", 8 * 21 + 5)
+    manager = opened(disk)
+    assert KEY not in manager.logs
+    manager.restore_topic_id(TopicPartition("t", 0), COMPACTED_KEY.topic_id)
+    assert COMPACTED_KEY not in manager.logs
+    manager.restore_topic_id(TopicPartition("t", 0), KEY.topic_id)
+    assert manager.logs[KEY].log_end_offset == 10
+    disk.crash()
+    assert opened(disk).logs[KEY].log_end_offset == 10
+
+
+# -- older versions
+
+
+def as_an_older_version_leaves_it(disk: FakeFileSystem, *, keeps_new_files: bool = False) -> None:
+    marker = json.loads(disk.contents()[RUN_MARKER])
+    del marker["lockFile"]
+    disk.overwrite(RUN_MARKER, json.dumps(marker).encode())
+    for path in [path for path in disk.files if path.endswith((".summary", ".copy", "klamm-checkpoint", ".start"))]:
+        disk.overwrite(path, _history("clean")[1].get(path) if keeps_new_files else None)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed"])
+@pytest.mark.parametrize("keeps_new_files", [False, True], ids=["upgrade", "second upgrade"])
+def test_the_folder_of_an_older_version_is_accepted(stop: str, keeps_new_files: bool) -> None:
+    expected, disk = served(opened(stopped(stop))), stopped(stop)
+    as_an_older_version_leaves_it(disk, keeps_new_files=keeps_new_files)
+    manager = opened(disk)
+    assert (served(manager), vouches(manager), list(manager.rebuilt.take())) == (expected, True, [])
+    assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    for path in [path for path in disk.files if path.endswith(".txnindex")]:
+        disk.overwrite(path, None)
+    assert served(opened(disk)) == expected
+
+
+@pytest.mark.parametrize("damage", ["indexes", "epoch", "segment"])
+def test_rule_40_damage_is_found_in_the_folder_of_an_older_version_too(damage: str) -> None:
+    expected, disk = served(opened(stopped("clean"))), stopped("clean")
+    as_an_older_version_leaves_it(disk)
+    if damage == "segment":
+        lose_segment(disk, segments_of(disk, "c")[1])
+        assert ranges(opened(disk).logs[COMPACTED_KEY])
+        return
+    if damage == "epoch":
+        disk.overwrite("/data/t-0/leader-epoch-checkpoint", b"0\n1\n1 2\n")
+    for path in [path for path in disk.files if path.endswith("index") and damage == "indexes"]:
+        disk.overwrite(path, None)
+    assert served(opened(disk)) == expected
