@@ -109,11 +109,22 @@ class PartitionRecords:
             return False
         if not self.is_compacted:
             return True
-        if record in self._superseded or record in self.aborted:
+        if record in self._superseded or record in self.aborted or self._is_replaced_by_decided(record):
             return False
         if record in self.ends:
             return any(each in held for each in self.ends[record])
         return record.commits is not None or record.key is not None
+
+    def _is_replaced_by_decided(self, record: Record) -> bool:
+        """True if a later record of its key is in a transaction whose commit marker is not committed yet. After a
+        restart, a replica counts that as stable, and rightly: the coordinator's decision cannot change."""
+        for later in (each for records in self.undecided.values() for each in records):
+            if later.key == record.key and later.offset > record.offset:
+                markers = (each for each in self.appended if each.commits is not None and each.offset > later.offset)
+                own = [each for each in markers if each.producer_id == later.producer_id]
+                if own and min(own, key=lambda each: (each.offset, each.leader_epoch)).commits:
+                    return True
+        return False
 
     def records_in(self, batch: bytes) -> tuple[Record, ...]:
         """The records of a batch whose CRC is right."""
