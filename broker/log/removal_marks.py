@@ -12,20 +12,19 @@ from __future__ import annotations
 
 import logging
 import re
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from ...cluster.process.file_system import FileSystem, read_file, write_file_atomically
-from .checked_file import read_small_file
+from ...cluster.process.file_system import FileSystem, write_file_atomically
+from .checked_file import read_checked, read_small_file, with_checksum
 from .errors import CorruptFileError
 
 logger = logging.getLogger(__name__)
 
 REMOVAL_MARKS: Final = "removal-marks"
 NO_LIMIT: Final = 2**63 - 1
-_CONTENT: Final = re.compile(rb"(([0-9]{1,18}) ([0-9]{1,18})) ([0-9a-f]{8})\n")
+_CONTENT: Final = re.compile(rb"([0-9]{1,19}) ([0-9]{1,19})\n")
 
 
 class RemovalMarks:
@@ -60,11 +59,11 @@ class RemovalMarks:
     def load(self, cleaned_by: int) -> None:
         """Reads the file of a log that may have gaps. No compaction has looked past `cleaned_by`."""
         try:
-            match = _CONTENT.fullmatch(read_file(self._file_system, f"{self._directory}/{REMOVAL_MARKS}"))
-        except OSError:
+            match = _CONTENT.fullmatch(read_checked(self._file_system, f"{self._directory}/{REMOVAL_MARKS}"))
+        except (OSError, CorruptFileError):
             match = None
-        if match is not None and zlib.crc32(match[1]) == int(match[4], 16):
-            self.removed_below, self.copied_clean_below, self._is_stored = int(match[2]), int(match[3]), True
+        if match is not None:
+            self.removed_below, self.copied_clean_below, self._is_stored = int(match[1]), int(match[2]), True
         else:
             logger.warning("removal_marks_unknown folder=%s assumed=%d", self._directory, cleaned_by)
             self.removed_below, self.is_guessed = cleaned_by, True
@@ -107,8 +106,7 @@ class RemovalMarks:
 
 
 def _encoded(removed_below: int, copied_clean_below: int) -> bytes:
-    marks = b"%d %d" % (removed_below, copied_clean_below)
-    return b"%s %08x\n" % (marks, zlib.crc32(marks))
+    return with_checksum(b"%d %d\n" % (removed_below, copied_clean_below))
 
 
 def _no_limit() -> int:

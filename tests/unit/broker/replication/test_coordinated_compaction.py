@@ -164,7 +164,7 @@ def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> N
 
 @pytest.mark.parametrize(
     ("form", "marks"),
-    [("deleted key", None), ("aborted record", b"1 0 00000000\n"), ("open transaction", b"")],
+    [("deleted key", None), ("aborted record", b"1 0\ncrc32c 00000000\n"), ("open transaction", b"")],
     ids=["deleted key", "aborted record, damaged marks", "open transaction, no marks"],
 )
 def test_rule_41_an_old_copy_of_a_folder_is_copied_anew(form: str, marks: bytes | None) -> None:
