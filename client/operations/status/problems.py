@@ -12,6 +12,7 @@ from ..wording import count_of
 
 SHOWN_MAX: Final = 20
 EVENTS_SHOWN: Final = 5
+_SUBJECTS_SHOWN: Final = 5
 _STATES: Final = {
     "damaged": "damaged",
     "unrepairable": "damaged",
@@ -80,9 +81,19 @@ def note_lines(reported: ProblemList) -> list[str]:
 
 
 def _lines(problems: Sequence[Problem], left_out: int, what: str) -> list[str]:
-    lines = [line_of(problem) for problem in problems[:SHOWN_MAX]]
-    left_out += len(problems) - len(lines)
+    """One line for each message, because one cause often hits many partitions, or is seen by all controllers."""
+    subjects: dict[str, dict[str, None]] = defaultdict(dict)
+    for problem in problems:
+        subjects[problem.message][subject_of(problem)] = None
+    groups = list(subjects.items())
+    lines = [f"{_some_of(list(named))}: {message}" for message, named in groups[:SHOWN_MAX]]
+    left_out += sum(len(named) for _, named in groups[SHOWN_MAX:])
     return [*lines, f"and {count_of(left_out, what)}"] if left_out else lines
+
+
+def _some_of(subjects: Sequence[str]) -> str:
+    more = len(subjects) - _SUBJECTS_SHOWN
+    return ", ".join(subjects[:_SUBJECTS_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def _time(event: Problem) -> str:

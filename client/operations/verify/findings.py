@@ -18,7 +18,7 @@ _SENTENCES: Final[dict[Kind, str]] = {
     "repaired": "{offsets} on {brokers}: damaged, and now repaired from another replica",
     "damaged": "{offsets} on {brokers}: damaged, and not repaired yet; `klamm status` says why",
     "different": "{offsets}: {brokers} and {others} have different records",
-    "lacking": "{offsets}: {brokers} must have records that only {others} can serve, and that nothing later replaces",
+    "lacking": "{offsets}: the last record of some keys is on {others}, but not on {brokers}",
     "behind": "{offsets} on {brokers}: not compared, because the replica is behind; try again when it is in sync",
     "not_compared": "{brokers}: not compared: {reason}",
 }

@@ -155,3 +155,26 @@ def test_rule_44_records_that_nobody_can_read_are_a_fault_and_the_brokers_stay_r
         assert all(each.server and each.server.not_ready() is None for each in world.brokers.values())
 
     simulate(5, main)
+
+
+def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired() -> None:
+    """A rolling restart would go on to the broker that has the whole copy."""
+
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        node = world.brokers[2]
+        node.kill()
+        node.start()
+        await world.until(lambda: node.serving, "it serves")
+        server = node.server
+        assert server is not None
+        await seen_at_broker_1(world, lambda cluster: not any(each.fenced for each in cluster.brokers))
+        await world.until(
+            lambda: all(2 in each.isr for _, each in server._metadata.image.partitions()), "it is in sync"
+        )
+        problems_of(world, 2).report("orders", 0, ProblemKind.DAMAGED, "It is being repaired.")
+        assert server.not_ready() == "1 damaged replicas are being repaired from other brokers"
+        problems_of(world, 2).clear("orders", 0, ProblemKind.DAMAGED)
+        assert server.not_ready() is None
+
+    simulate(6, main)

@@ -2,9 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
 from harness.fake_clock import FakeClock
+from harness.grpc_service import Call, grpc_service
+from harness.metadata_cluster import cluster_of
 from klamm.broker.access.problems import hide_topics
 from klamm.cluster.problems import Problems
+from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from klamm.cluster.security.authorization import Authorization
+from klamm.proto.broker_pb2 import DescribeClusterRequest
+from klamm.proto.command_pb2 import CreateAclsCommand
+from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.problems_pb2 import ProblemKind
 
 
@@ -20,3 +32,34 @@ def test_rule_44_a_problem_of_a_hidden_topic_stays_without_its_name() -> None:
         ("orders", 3, 9),
         ("", -1, -1),
     ]
+
+
+def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_controller() -> None:
+    """Without rules for it, everybody may describe the cluster. A rule for the topic denies it to everybody."""
+    cluster = cluster_of(1)
+    rule = AccessControlEntry(
+        resource_type=ResourceType.TOPIC,
+        name="salaries",
+        pattern_type=PatternType.LITERAL,
+        principal="User:*",
+        host="*",
+        operation=Operation.ALL,
+        permission=Permission.DENY,
+    )
+    cluster.run(create_acls=CreateAclsCommand(entries=[rule.to_message()]))
+    problems = Problems(FakeClock(), broker_id=1)
+    problems.report("salaries", 3, ProblemKind.DAMAGED, "salaries-3/0.log is damaged")
+    controller = SimpleNamespace(
+        describe_quorum=AsyncMock(return_value=DescribeQuorumResponse(problems=problems.summary()))
+    )
+    service = grpc_service(
+        commands=SimpleNamespace(image=lambda: cluster.image, controller=controller, broker_id=1),
+        replica_manager=SimpleNamespace(partitions=SimpleNamespace(problems=problems)),
+        authorization=Authorization(enabled=True, allows_without_entries=True),
+        image=lambda: cluster.image,
+    )
+    call: Any = Call()
+    response = asyncio.run(service.DescribeCluster(DescribeClusterRequest(), call))
+    assert len(response.own_problems.problems) == len(response.quorum.problems.problems) == 1
+    assert b"salaries" not in response.SerializeToString()
+    assert problems.summary().problems[0].topic == "salaries"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from klamm.client.network.problems import problem_list
 from klamm.client.operations.status.cluster_status import ClusterStatus
 from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts
@@ -35,8 +37,15 @@ def test_rule_44_what_is_not_known_is_not_healthy() -> None:
 
 
 def test_a_long_list_is_cut() -> None:
-    lines = status(ProblemList(faults=(DAMAGED,) * (SHOWN_MAX + 1), faults_left_out=3)).problems
-    assert lines[SHOWN_MAX:] == ["and 4 more problems"]
+    faults = tuple(replace(DAMAGED, message=f"Offset {number} is damaged.") for number in range(SHOWN_MAX + 1))
+    assert status(ProblemList(faults, faults_left_out=3)).problems[SHOWN_MAX:] == ["and 4 more problems"]
+
+
+def test_the_same_message_is_shown_once() -> None:
+    faults = tuple(Problem("clock_off", "Set it.", None, None, broker, each) for broker in range(7) for each in (1, 2))
+    assert status(ProblemList(faults)).problems == [
+        "broker-0, broker-1, broker-2, broker-3, broker-4 and 2 more: Set it."
+    ]
 
 
 def test_records_that_were_set_aside_and_repairs_are_only_notes() -> None:
