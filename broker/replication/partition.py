@@ -272,6 +272,7 @@ class Partition:
         self._take_assignment(image)
         changed = self.leader_epoch != image.leader_epoch or self.leader_id != image.leader
         if changed:
+            is_first = self.leader_epoch is None
             self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self.leader_id = image.leader
             self.leader_epoch = image.leader_epoch
@@ -282,7 +283,8 @@ class Partition:
             self.retry_ms = 0
             self._alone_until_ms = self._offer_again_ms = 0
             self.lacks_space = self.waits_for_space = False
-            logger.info(
+            logger.log(
+                logging.DEBUG if is_first and image.leader is None else logging.INFO,
                 "became_follower partition=%s epoch=%d leader=%s log_end_offset=%d high_watermark=%d",
                 self,
                 image.leader_epoch,

@@ -4,6 +4,9 @@ A full collection looks at every object. With ten thousand replicas that stops t
 it happens when many objects are created at once: when topics are created, or after another broker has died. Objects
 that exist by then live long, so the collector is told to skip them (`gc.freeze`). When many replicas were removed, that
 is undone, because only a collection can free what they leave behind.
+
+While a broker starts, it creates little else. Full collections would take a fifth of that time, so they are put off
+until its replicas are counted for the first time.
 """
 
 from __future__ import annotations
@@ -13,6 +16,9 @@ from typing import Final
 
 FEWEST: Final = 500
 """With fewer replicas than this, a collection is short."""
+_THRESHOLDS: Final = gc.get_threshold()
+_PATIENCE_AT_START: Final = 100
+"""Full collections are this many times rarer. They do not cease, because a start may wait for the controllers."""
 
 
 class LongLivedReplicas:
@@ -20,6 +26,9 @@ class LongLivedReplicas:
 
     def __init__(self) -> None:
         self._passed_over = 0  # the number of replicas at the last freeze
+        self._is_starting = True
+        young, middle, old = _THRESHOLDS
+        gc.set_threshold(young, middle, old * _PATIENCE_AT_START)
 
     def counted(self, replicas: int) -> None:
         """Call this with the current number of replicas."""
@@ -31,3 +40,6 @@ class LongLivedReplicas:
             gc.collect(1)  # only young objects, which is quick and finds most garbage
             gc.freeze()
             self._passed_over = replicas
+        if self._is_starting:
+            self._is_starting = False
+            gc.set_threshold(*_THRESHOLDS)

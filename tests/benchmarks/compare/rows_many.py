@@ -10,6 +10,7 @@ from typing import Final
 from benchmarks.compare import loads
 from benchmarks.compare.acks_everywhere import Partition, record_in_each
 from benchmarks.compare.row import Sample, Work
+from benchmarks.compare.rows_cost import processor_seconds
 from confluent_kafka.cimpl import NewTopic
 
 TOPICS: Final = 50
@@ -28,9 +29,7 @@ def many_partitions(work: Work) -> Iterator[Sample]:
     producer, and refused records are sent again after 100 ms. librdkafka would send thousands of requests, and Kafka
     handles one at a time, each after the followers have the last one. At the end no partition may have fewer records
     than it acknowledged. A time that was measured counts even if a later step fails."""
-    topics = max(QUICK_TOPICS, round(TOPICS * work.scale))
-    names = [f"many-{number}" for number in range(topics)]
-    every = [(name, number) for name in names for number in range(PARTITIONS)]
+    names, every = _partitions(work)
     # What the client imports for its first request takes it half a second, which is nobody's to be measured.
     _record_in_each(work, [(work.topic(1, 3), 0)])
     yield Sample("create", _create(work, names, every))
@@ -38,12 +37,31 @@ def many_partitions(work: Work) -> Iterator[Sample]:
     yield Sample("failover", took)
     work.note(f"{len(led)} partitions failed over")
     _await_in_sync(work, names)
+    yield Sample("restart", _restart(work, every))
+    _check_counts(work, names, Counter([*every, *led, *every]))
+
+
+def restart_of_many(work: Work) -> Iterator[Sample]:
+    """The restart of row 10 without the failover before it, and the processor time of the new processes until then."""
+    names, every = _partitions(work)
+    _create(work, names, every)
+    yield Sample("until each has acknowledged a record", _restart(work, every))
+    yield Sample("processor time of the servers", processor_seconds(work.cluster.pids()))
+    _check_counts(work, names, Counter([*every, *every]))
+
+
+def _partitions(work: Work) -> tuple[list[str], list[Partition]]:
+    """The names of the topics, and all their partitions."""
+    names = [f"many-{number}" for number in range(max(QUICK_TOPICS, round(TOPICS * work.scale)))]
+    return names, [(name, number) for name in names for number in range(PARTITIONS)]
+
+
+def _restart(work: Work, every: list[Partition]) -> float:
     work.cluster.stop()
     began = time.monotonic()
     work.cluster.start()
     _record_in_each(work, every)
-    yield Sample("restart", time.monotonic() - began)
-    _check_counts(work, names, Counter([*every, *led, *every]))
+    return time.monotonic() - began
 
 
 def _create(work: Work, names: list[str], every: list[Partition]) -> float:

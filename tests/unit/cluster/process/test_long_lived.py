@@ -32,6 +32,15 @@ def nothing_is_passed_over() -> None:
     gc.unfreeze()
 
 
+def test_full_collections_are_put_off_until_the_replicas_are_there() -> None:
+    LongLivedReplicas().counted(0)
+    usual = gc.get_threshold()
+    replicas = LongLivedReplicas()
+    assert gc.get_threshold()[2] > usual[2]
+    replicas.counted(0)
+    assert gc.get_threshold() == usual
+
+
 def test_what_is_there_is_passed_over_and_again_when_there_is_much_more() -> None:
     replicas = LongLivedReplicas()
     replicas.counted(FEWEST - 1)
