@@ -132,6 +132,7 @@ class PartitionImage:
     @classmethod
     def from_record(cls, record: metadata_pb2.PartitionRecord, topic_id: TopicId | None = None) -> PartitionImage:
         """Decodes a record. Callers that have the `topic_id` may pass it, which saves decoding it again."""
+        elections = record.elections if record.HasField("elections") else None
         return cls(
             topic_id=TopicId(bytes=record.topic_id) if topic_id is None else topic_id,
             partition=record.partition,
@@ -148,12 +149,10 @@ class PartitionImage:
             last_known_leader=None if record.last_known_leader == NONE_ID else BrokerId(record.last_known_leader),
             empty_replicas=broker_ids(record.empty_replicas),
             first_leader_epoch=LeaderEpoch(record.first_leader_epoch),
-            unclean_leader_epoch=(
-                LeaderEpoch(record.unclean_leader_epoch) if record.HasField("unclean_leader_epoch") else NO_LEADER_EPOCH
-            ),
-            uncompared_replicas=broker_ids(record.uncompared_replicas),
-            conflicting_replicas=broker_ids(record.conflicting_replicas),
-            evidence=_evidence_of(record.evidence) if record.HasField("evidence") else NO_EVIDENCE,
+            unclean_leader_epoch=NO_LEADER_EPOCH if elections is None else LeaderEpoch(elections.unclean_leader_epoch),
+            uncompared_replicas=() if elections is None else broker_ids(elections.uncompared_replicas),
+            conflicting_replicas=() if elections is None else broker_ids(elections.conflicting_replicas),
+            evidence=NO_EVIDENCE if elections is None else _evidence_of(elections),
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
@@ -182,20 +181,20 @@ class PartitionImage:
             partition.empty_replicas.extend(self.empty_replicas)
         if self.first_leader_epoch:
             partition.first_leader_epoch = self.first_leader_epoch
-        if self.unclean_leader_epoch != NO_LEADER_EPOCH:
-            partition.unclean_leader_epoch = self.unclean_leader_epoch
-        if self.uncompared_replicas:
-            partition.uncompared_replicas.extend(self.uncompared_replicas)
-        if self.conflicting_replicas:
-            partition.conflicting_replicas.extend(self.conflicting_replicas)
-        if self.evidence != NO_EVIDENCE:
-            evidence = partition.evidence
-            evidence.last_known_elr.extend(self.evidence.last_known_elr)
-            evidence.eligible_since_offset = self.evidence.eligible_since_offset
-            evidence.uncommitted_leader_epoch = self.evidence.uncommitted_leader_epoch
-            evidence.deposed = self.evidence.is_deposed
-            evidence.unvouched = self.evidence.is_unvouched
+        must_keep = bool(self.uncompared_replicas or self.conflicting_replicas)
+        if must_keep or self.unclean_leader_epoch != NO_LEADER_EPOCH or self.evidence != NO_EVIDENCE:
+            self._fill_elections(partition.elections)
         return record
+
+    def _fill_elections(self, elections: metadata_pb2.ElectionState) -> None:
+        elections.unclean_leader_epoch = self.unclean_leader_epoch
+        elections.uncompared_replicas.extend(self.uncompared_replicas)
+        elections.conflicting_replicas.extend(self.conflicting_replicas)
+        elections.last_known_elr.extend(self.evidence.last_known_elr)
+        elections.eligible_since_offset = self.evidence.eligible_since_offset
+        elections.uncommitted_leader_epoch = self.evidence.uncommitted_leader_epoch
+        elections.deposed = self.evidence.is_deposed
+        elections.unvouched = self.evidence.is_unvouched
 
     def check(self) -> None:
         """Checks the invariants in the module docstring.
@@ -236,7 +235,7 @@ class PartitionImage:
             raise InvariantError(f"leader epoch did not grow with the leader from {previous}: {self}")
 
 
-def _evidence_of(message: metadata_pb2.ElectionEvidence) -> ElectionEvidence:
+def _evidence_of(message: metadata_pb2.ElectionState) -> ElectionEvidence:
     return ElectionEvidence(
         broker_ids(message.last_known_elr),
         message.eligible_since_offset,

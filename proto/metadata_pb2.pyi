@@ -249,10 +249,7 @@ class PartitionRecord(_message.Message):
     LAST_KNOWN_LEADER_FIELD_NUMBER: _builtins.int
     EMPTY_REPLICAS_FIELD_NUMBER: _builtins.int
     FIRST_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
-    UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
-    UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
-    CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
-    EVIDENCE_FIELD_NUMBER: _builtins.int
+    ELECTIONS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader: _builtins.int
@@ -266,8 +263,6 @@ class PartitionRecord(_message.Message):
     """-1: none; who may lead when ISR and ELR are empty (KIP-966)"""
     first_leader_epoch: _builtins.int
     """that of its creation; later leaders have higher ones"""
-    unclean_leader_epoch: _builtins.int
-    """From metadata.version 28 on. cluster/partition.py explains them."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """in order of preference"""
@@ -293,11 +288,9 @@ class PartitionRecord(_message.Message):
         """began with an empty log and were not in the ISR since"""
 
     @_builtins.property
-    def uncompared_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
-    @_builtins.property
-    def conflicting_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
-    @_builtins.property
-    def evidence(self) -> Global___ElectionEvidence: ...
+    def elections(self) -> Global___ElectionState:
+        """from metadata.version 28 on; absent for most partitions"""
+
     def __init__(
         self,
         *,
@@ -316,23 +309,20 @@ class PartitionRecord(_message.Message):
         last_known_leader: _builtins.int = ...,
         empty_replicas: _abc.Iterable[_builtins.int] | None = ...,
         first_leader_epoch: _builtins.int = ...,
-        unclean_leader_epoch: _builtins.int | None = ...,
-        uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
-        conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
-        evidence: Global___ElectionEvidence | None = ...,
+        elections: Global___ElectionState | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "evidence", b"evidence", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["elections", b"elections"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "conflicting_replicas", b"conflicting_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "evidence", b"evidence", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id", "unclean_leader_epoch", b"unclean_leader_epoch", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "elections", b"elections", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__unclean_leader_epoch: _TypeAlias = _typing.Literal["unclean_leader_epoch"]  # noqa: Y015
-    _WhichOneofArgType__unclean_leader_epoch: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__unclean_leader_epoch) -> _WhichOneofReturnType__unclean_leader_epoch | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
 
 @_typing.final
-class ElectionEvidence(_message.Message):
+class ElectionState(_message.Message):
+    """What earlier elections have left for later ones, and for the followers. cluster/partition.py explains the fields."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LAST_KNOWN_ELR_FIELD_NUMBER: _builtins.int
@@ -340,13 +330,22 @@ class ElectionEvidence(_message.Message):
     UNCOMMITTED_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     DEPOSED_FIELD_NUMBER: _builtins.int
     UNVOUCHED_FIELD_NUMBER: _builtins.int
+    UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
+    CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
     eligible_since_offset: _builtins.int
     uncommitted_leader_epoch: _builtins.int
     """-1: none"""
     deposed: _builtins.bool
     unvouched: _builtins.bool
+    unclean_leader_epoch: _builtins.int
+    """-1: none"""
     @_builtins.property
     def last_known_elr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def uncompared_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def conflicting_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -355,14 +354,17 @@ class ElectionEvidence(_message.Message):
         uncommitted_leader_epoch: _builtins.int = ...,
         deposed: _builtins.bool = ...,
         unvouched: _builtins.bool = ...,
+        unclean_leader_epoch: _builtins.int = ...,
+        uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "unvouched", b"unvouched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unvouched", b"unvouched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ElectionEvidence: _TypeAlias = ElectionEvidence  # noqa: Y015
+Global___ElectionState: _TypeAlias = ElectionState  # noqa: Y015
 
 @_typing.final
 class RemoveTopicRecord(_message.Message):

@@ -7,10 +7,13 @@ So no record has to be read.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ...proto.command_pb2 import ReplicaLog
 from ...proto.identifiers import NONE_ID
+
+_EPOCHS_MAX: Final = 100
+"""Brokers send fewer. The time for a comparison grows with the square of this."""
 
 
 class DescribedLog(NamedTuple):
@@ -27,7 +30,7 @@ class DescribedLog(NamedTuple):
     @classmethod
     def from_message(cls, log: ReplicaLog) -> DescribedLog:
         """Decodes a description. Entries that lack their epoch or their offset are ignored."""
-        epochs, starts = tuple(log.epochs[:]), tuple(log.epoch_start_offsets[:])
+        epochs, starts = tuple(log.epochs[-_EPOCHS_MAX:]), tuple(log.epoch_start_offsets[-_EPOCHS_MAX:])
         start, end = log.log_start_offset, log.log_end_offset
         newest = epochs[-1] if epochs else NONE_ID
         count = min(len(epochs), len(starts) if start == end else bisect_left(starts, end))

@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
+from harness.klamm_command import run_klamm
 from harness.metadata_everywhere import wait_until_known_everywhere
 from integration.acked_records import AckedRecords, isr_of, wait_for_isr
 from klamm.client import Admin, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
@@ -207,6 +208,18 @@ def test_an_unclean_election_happens_only_when_it_is_asked_for(cluster: LocalClu
     assert len(records.read(last=4)) == 5
     cluster.start_node(1)
     wait_for_isr(cluster, "risky", [1, 2])
+
+
+def test_an_operator_can_name_the_leader_while_there_is_one(cluster: LocalCluster, admin: Admin) -> None:
+    make(admin, "named", 1, 2, 3)
+    records = AckedRecords(cluster, "named")
+    records.produce(5)
+    wait_for_isr(cluster, "named", [1, 2, 3])
+    command = ["partitions", "elect-leaders", "named:0", "--election-type", "unclean", "--leader", "3"]
+    done = run_klamm(*command, environment={"KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers})
+    assert done.returncode == 0, done.stdout + done.stderr
+    cluster.wait_until(lambda: cluster.leader_of("named") == 3)
+    assert len(records.read(last=4)) == 5
 
 
 def test_a_broker_that_is_gone_for_good_is_forgotten(cluster: LocalCluster, admin: Admin) -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.cluster.invariant import InvariantError
-from klamm.cluster.partition import LeaderRecoveryState, PartitionImage
+from klamm.cluster.partition import ElectionEvidence, LeaderRecoveryState, PartitionImage
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 
 
@@ -92,6 +92,10 @@ SOME = st.lists(st.integers(0, 2**31 - 1).map(BrokerId), max_size=4).map(tuple)
         removing_replicas=SOME,
         eligible_leader_replicas=SOME,
         leader_recovery_state=st.sampled_from(LeaderRecoveryState),
+        unclean_leader_epoch=st.integers(-1, 3),
+        uncompared_replicas=SOME,
+        conflicting_replicas=SOME,
+        evidence=st.builds(ElectionEvidence, SOME, st.integers(0, 3), st.integers(-1, 3), st.booleans(), st.booleans()),
         last_known_leader=st.none() | st.integers(0, 100).map(BrokerId),
         empty_replicas=SOME,
     )
