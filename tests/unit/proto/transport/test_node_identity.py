@@ -21,7 +21,7 @@ from klamm.proto.transport.node_identity import (
 
 BROKER_3 = "klamm://orders/broker/3"
 SERVICES = ("Replication", "Transactions", "Controller", "Raft")
-INTERNAL_COMMANDS = {"become_controller", "fence_brokers", "unfence_broker"}
+INTERNAL_COMMANDS = {"become_controller", "fence_brokers", "unfence_broker", "elect_by_logs", "depose_leaders"}
 
 
 def refusal(method: str, message: Any, *uris: str) -> str | None:
