@@ -48,7 +48,7 @@ class AbortedTransactions:
     ) -> None:
         self._file_system = file_system
         self._directory = directory
-        self._find_markers = find_markers
+        self.find_markers = find_markers
         self._on_rebuilt = on_rebuilt
         self.check_rebuilt: Callable[[int], Exception | None] = lambda _: None
         """Takes the base offset of an index that was rebuilt. Returns an error for readers if it may lack entries."""
@@ -121,7 +121,7 @@ class AbortedTransactions:
         damaged = self._indexes[position]
         logger.warning("log_index_rebuilt path=%s error=%s", self._path(damaged.base_offset), error)
         index = self._new(damaged.base_offset)
-        for marker in self._find_markers(damaged.base_offset):  # if this fails, the next reader must try again
+        for marker in self.find_markers(damaged.base_offset):  # if this fails, the next reader must try again
             index.add(marker)
         damaged.remove()
         self._indexes[position] = index
@@ -133,7 +133,7 @@ class AbortedTransactions:
 
     def rebuild(self, base_offset: int) -> None:
         """Makes the index of this segment again from the batches. :raises OSError: the disk failed."""
-        markers = list(self._find_markers(base_offset))
+        markers = list(self.find_markers(base_offset))
         self.remove_between(base_offset, base_offset + 1)
         for marker in markers:
             self.add(base_offset, marker)

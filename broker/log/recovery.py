@@ -15,7 +15,8 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -33,7 +34,6 @@ from .log_config import LogConfig
 from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
 from .offset_gaps import OffsetGaps
-from .open_transactions import AbortMarker
 from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
@@ -62,6 +62,7 @@ logger = logging.getLogger(__name__)
 
 _OPEN_WHILE_LOADING = 4
 _INDEX_SUFFIXES = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX)
+_COMPANION_SUFFIXES = frozenset((*_INDEX_SUFFIXES, SUMMARY_SUFFIX))
 _LEFTOVER_SUFFIXES = (DELETED_SUFFIX, ".tmp", CLEANED_SUFFIX, SWAP_SUFFIX)
 _EPOCH = struct.Struct(">i")
 _EPOCH_AT = 12
@@ -174,8 +175,8 @@ class _Loader:
         self._unsynced_from = None if last_run.clean or last_run.kept_power else last_run.recovery_point
         self._mark = TruncationMark(file_system, place.directory)
         self._was_marked = self._mark.is_left()
-        self._listed = self._list()
-        self._names = self._tidy(self._listed)
+        self._names = set(self._list())
+        self._offsets = self._tidy(tuple(self._names))
         self._gaps = OffsetGaps(file_system, place.directory)
         if (damage := self._gaps.load(self._names, prefers_copy=not last_run.had_no_summaries)) is not None:
             storage.note_rebuilt(damage, "its copy")
@@ -183,14 +184,14 @@ class _Loader:
         self._checkpoint = self._read_epochs()
         self._epochs_on_disk = () if self._checkpoint is None else self._checkpoint.entries
         self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
-        self._segments = [self._segment(base) for base in _offsets(self._names, LOG_SUFFIX)]
+        self._segments = [self._segment(base) for base in self._offsets[LOG_SUFFIX]]
         self._start_mark = StartMark(file_system, place.directory)
         self._start = self._find_start()
         self._end_offset = self._segments[0].base_offset
-        snapshots = _offsets(self._names, SNAPSHOT_SUFFIX)
-        self._was_at = max(snapshots[-1:] + _offsets(self._listed, SUMMARY_SUFFIX)[-1:], default=0)
+        snapshots = self._offsets[SNAPSHOT_SUFFIX]
+        self._was_at = max(snapshots[-1:] + self._offsets[SUMMARY_SUFFIX][-1:], default=0)
         self._snapshots = ProducerSnapshots(file_system, place.directory, snapshots, storage.note_rebuilt)
-        self._aborted = AbortedTransactions(file_system, place.directory, self._aborts_in, storage.note_rebuilt)
+        self._aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
         self._recovery = SegmentRecovery(
             self._segments,
             self._snapshots,
@@ -218,7 +219,8 @@ class _Loader:
         end = Offset(self._end_offset)
         if self._was_at > end:
             self._shorten(f"there are files for offset {self._was_at}")
-        self._rows = rows = SegmentList(segments)
+        rows = SegmentList(segments)
+        self._aborted.find_markers = partial(self._snapshots.aborts_in, rows)
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
         cache = self._settle_epochs(epochs, start, end, clean=is_synced)
         found = tuple(each for scanned in self._scanned.values() for each in scanned.ranges)
@@ -260,16 +262,20 @@ class _Loader:
             return self._file_system.list_folder(directory)
         return found
 
-    def _tidy(self, names: Sequence[str]) -> set[str]:
-        """Removes files that were being deleted or were half written, and those of a segment that is gone."""
-        kept = set(names)
-        for name in names:
-            stem, _, _ = name.rpartition(".")
-            is_orphan = name.endswith((*_INDEX_SUFFIXES, SUMMARY_SUFFIX)) and stem + LOG_SUFFIX not in kept
-            if name.endswith(_LEFTOVER_SUFFIXES) or is_orphan:
+    def _tidy(self, names: Sequence[str]) -> defaultdict[str, list[int]]:
+        """Removes files that were being deleted or were half written, and those of a segment that is gone. Returns the
+        offsets in the names of all files, also of these, in order and by suffix.
+        """
+        offsets = defaultdict[str, list[int]](list)
+        for name in sorted(names):
+            stem, dot, rest = name.partition(".")
+            if stem.isdecimal():
+                offsets[dot + rest].append(int(stem))
+            is_orphan = dot + rest in _COMPANION_SUFFIXES and stem + LOG_SUFFIX not in self._names
+            if is_orphan or name.endswith(_LEFTOVER_SUFFIXES):
                 remove_if_present(self._file_system, f"{self._place.directory}/{name}")
-                kept.remove(name)
-        return kept
+                self._names.remove(name)
+        return offsets
 
     def _segment(self, base_offset: int) -> Segment:
         segment = Segment(self._file_system, self._pool, self._place.directory, base_offset, self._config, self._now_ms)
@@ -298,7 +304,7 @@ class _Loader:
         # Older versions emptied a log and let it begin later without a mark.
         if start < first and (not last_run.had_no_summaries or any(segment.size for segment in segments)):
             # A full disk may have its segments deleted before even a mark can be written.
-            is_deleted = any(start <= base < first for base in _offsets(self._listed, LOG_SUFFIX + DELETED_SUFFIX))
+            is_deleted = any(start <= base < first for base in self._offsets[LOG_SUFFIX + DELETED_SUFFIX])
             if not is_deleted or last_run.clean or self._gaps.allowed:
                 segments.insert(0, self._new_segment(start))
                 return Offset(start)
@@ -346,11 +352,12 @@ class _Loader:
         if not last_run.clean and (following is None or following > last_run.recovery_point):
             return False
         try:
-            if last_run.had_no_summaries and not self._has(segment.summary_path):
+            path = segment.summary_path
+            if not self._has(path) and not segment.size:
+                return following is None and self._trust_empty(segment)
+            if not self._has(path) and last_run.had_no_summaries:
                 return self._trust_without_summary(segment, following)
-            if not segment.size and not self._has(segment.summary_path):
-                return False
-            summary = read_summary(self._file_system, segment.summary_path)
+            summary = read_summary(self._file_system, path)
             if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
                 return False
             if following is None and summary.size < segment.size:  # it is from an earlier stop
@@ -368,6 +375,11 @@ class _Loader:
         segment.set_largest(summary.largest_timestamp, summary.largest_offset)
         self._runs += runs_of(summary.epochs, summary.end_offset)
         self._end_offset = summary.end_offset
+        return True
+
+    def _trust_empty(self, segment: Segment) -> bool:
+        segment.start_indexes()
+        self._end_offset = segment.base_offset
         return True
 
     def _trust_without_summary(self, segment: Segment, following: int | None) -> bool:
@@ -472,14 +484,11 @@ class _Loader:
 
     # -- what goes with the batches
 
-    def _aborts_in(self, base_offset: int) -> Iterator[AbortMarker]:
-        return self._snapshots.aborts_in(self._rows, base_offset)
-
     def _settle_aborts(self, rows: SegmentList, end: Offset) -> tuple[int, int] | None:
         """Replaces the indexes that were not loaded. Returns the offsets where damage may hide abort markers."""
         unknown: list[int] = []
         ends = dict(zip((segment.base_offset for segment in rows), rows.ends(end), strict=True))
-        self._aborted.discard_unloaded(_offsets(self._names, TRANSACTION_INDEX_SUFFIX))
+        self._aborted.discard_unloaded(self._offsets[TRANSACTION_INDEX_SUFFIX])
         for base_offset, found in self._scanned.items():
             if base_offset in self._aborts_loaded:
                 continue
@@ -518,8 +527,9 @@ class _Loader:
             for entry in known:
                 cache.assign(*entry)
         last = cache.latest_epoch
-        if not self._runs and (noted := self._last_run.latest_epoch) is not None and noted.start_offset == end:
-            last = noted.epoch if last is None else last
+        noted = self._last_run.latest_epoch
+        if start == end and noted is not None and noted.start_offset == end and (last is None or clean):
+            last = noted.epoch  # no batch shows it
         cache.truncate_from_end(end)
         cache.truncate_from_start(start)
         if start == end > 0 and cache.latest_epoch is None and last is not None:
@@ -559,9 +569,3 @@ class _Loader:
                         earlier.append(EpochRun(epoch, after, header.base_offset, header.next_offset))
                     after = header.next_offset
         return epochs_of(earlier + runs)
-
-
-def _offsets(names: Iterable[str], suffix: str) -> list[int]:
-    return sorted(
-        int(stem) for stem in (name.removesuffix(suffix) for name in names if name.endswith(suffix)) if stem.isdecimal()
-    )

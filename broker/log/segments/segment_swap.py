@@ -26,6 +26,7 @@ from ....cluster.process.file_system import FileSystem, remove_if_present
 from ..log_config import LogConfig
 from .descriptor_pool import DescriptorPool
 from .segment import (
+    DELETED_SUFFIX,
     INDEX_SUFFIX,
     LOG_SUFFIX,
     SUMMARY_SUFFIX,
@@ -36,6 +37,7 @@ from .segment import (
     file_name,
 )
 from .segment_list import SegmentList
+from .segment_scan import RELATIVE_OFFSET_MAX, SegmentScan, WholeBatch
 
 logger = logging.getLogger(__name__)
 
@@ -100,25 +102,41 @@ def complete_swaps(
     return bool(swaps)
 
 
+def _base_offsets(names: Sequence[str], suffix: str) -> list[int]:
+    stems = (name.removesuffix(suffix) for name in names if name.endswith(suffix))
+    return sorted(int(stem) for stem in stems if stem.isdecimal())
+
+
 def _complete(
     file_system: FileSystem, directory: str, base_offset: int, names: Sequence[str], config: LogConfig, now_ms: int
 ) -> None:
     new = Segment(file_system, DescriptorPool(1), directory, base_offset, config, now_ms, suffix=SWAP_SUFFIX)
     status = file_system.status(new.path)
     new.size = 0 if status is None else status.size
-    end = base_offset
-    for _, header in new.headers():
-        end = header.next_offset
+    scan = SegmentScan(new.pread, new.size, base_offset=base_offset, end_offset=None, gaps=True)
+    end, is_whole = base_offset, True
+    for each in scan.run():
+        if isinstance(each, WholeBatch):
+            end = each.header.next_offset
+        else:
+            is_whole = False
     new.close_file()
-    if end == base_offset:  # the disk damaged it, because it was synced before: keep the old segments
-        logger.error("segment_swap_empty path=%s", new.path)
-        new.remove()
-        return
+    following = [base for base in _base_offsets(names, LOG_SUFFIX) if base > base_offset]
+    is_far = bool(following) and following[0] - end > RELATIVE_OFFSET_MAX // 2
+    if not (end in following or is_far) or not is_whole:
+        # The disk has damaged it, because it was synced before. So it does not show which segments it replaces.
+        logger.error("segment_swap_damaged path=%s", new.path)
+        deleted = _base_offsets(names, LOG_SUFFIX + DELETED_SUFFIX)
+        has_switched = any(base_offset < base < min(following, default=0) for base in deleted)
+        if file_name(base_offset, LOG_SUFFIX) in names and not has_switched:
+            new.remove()
+            return
+        end = base_offset  # what it lacks becomes a damaged range
     logger.info("segment_swap_completed path=%s base_offset=%d end_offset=%d", new.path, base_offset, end)
-    for stem in {name.partition(".")[0] for name in names if name.endswith(LOG_SUFFIX)}:
-        if stem.isdecimal() and base_offset < int(stem) < end:
+    for base in following:
+        if base < end:
             for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, SUMMARY_SUFFIX):
-                remove_if_present(file_system, f"{directory}/{file_name(int(stem), suffix)}")
+                remove_if_present(file_system, f"{directory}/{file_name(base, suffix)}")
     for suffix in (TRANSACTION_INDEX_SUFFIX, SUMMARY_SUFFIX):
         remove_if_present(file_system, f"{directory}/{file_name(base_offset, suffix)}")
     file_system.sync_folder(directory)

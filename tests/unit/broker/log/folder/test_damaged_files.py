@@ -22,6 +22,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
+from klamm.proto.records.batch import batches
 
 KEY = TopicIdPartition(UUID("5f1c9a7e-3b42-4d86-9e07-c1a2b3d4e5f6"), 0)
 COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
@@ -311,6 +312,29 @@ def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
     disk.crash()
     again = opened(disk).logs[KEY]
     assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
+
+
+@pytest.mark.parametrize("damage", ["offset", "value", "short"])
+def test_rule_40_a_damaged_compacted_segment_replaces_nothing_after_a_crash(damage: str) -> None:
+    expected, disk = served(opened(stopped("killed"))), stopped("killed")
+    path = segments_of(disk, "c")[1]
+    data = disk.contents()[path]
+    last = [position for position, _ in batches(data)][-1]
+    disk.overwrite(f"{path}.swap", data[:last] if damage == "short" else data)
+    if damage != "short":
+        disk.flip_bit(f"{path}.swap", 8 * (last + (6 if damage == "offset" else 70)))
+    assert served(opened(disk)) == expected
+
+
+def test_rule_40_a_log_without_records_keeps_its_epoch() -> None:
+    disk = stopped("clean")
+    manager = opened(disk)
+    log = manager.logs[KEY]
+    log.advance_log_start_to(log.log_end_offset)
+    log.delete_old_segments(0, log.log_end_offset)
+    assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
+    assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)
 
 
 def with_unsynced_batches(stop: str) -> tuple[FakeFileSystem, str, int]:
