@@ -85,13 +85,24 @@ def _change_quorum(seed: int) -> BaseException | None:
     return None
 
 
+def _recover(seed: int) -> BaseException | None:
+    """One history of a cluster that loses its controllers."""
+    from simulator.worlds.recovery import play
+
+    try:
+        play(seed)
+    except Exception as error:  # noqa: BLE001 - any error is an outcome
+        return error
+    return None
+
+
 def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] | None:
     """The rule that a run broke, and the message; None if it broke none."""
     signal.signal(signal.SIGPROF, _give_up)
     signal.setitimer(signal.ITIMER_PROF, _CPU_S_MAX)
     try:
         with mutant.planted() if is_planted else nullcontext():
-            worlds = {"transactions": _play, "quorum": _change_quorum}
+            worlds = {"transactions": _play, "quorum": _change_quorum, "recovery": _recover}
             error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:
         return "liveness", f"the run did not end within {_CPU_S_MAX} s of CPU"

@@ -94,7 +94,7 @@ class Mutant:
     rules: tuple[Rule, ...]  # one of these should find it
     changes: tuple[Change, ...]
     prefer: tuple[str, ...] = ()  # fault profiles (`schedule.py`) that it needs to show up often; none: all
-    world: str = "cluster"  # where it is hunted; or "transactions" or "quorum"
+    world: str = "cluster"  # where it is hunted; or "transactions", "quorum" or "recovery"
     damage: tuple[str, ...] = ()  # the kinds of damage (`damage/scripts.py`) that it needs; every run then has some
 
     @contextmanager
