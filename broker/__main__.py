@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from ..cluster.process.allocator import keep_freed_memory
-from ..cluster.process.log_format import report_logs_loaded
+from ..cluster.process.log_format import report_logs_loaded, report_waiting
 from ..cluster.process.long_lived import LongLivedReplicas
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaError
@@ -71,6 +71,7 @@ async def run(
         config,
         on_replicas=LongLivedReplicas().counted,
         on_progress=report_logs_loaded,
+        on_waiting=report_waiting,
         log_dir_lost=log_dir_lost,
         may_register=may_register,
     )

@@ -116,6 +116,7 @@ class BrokerServer:
         file_system: FileSystem | None = None,
         on_replicas: Callable[[int], None] | None = None,
         on_progress: OnProgress | None = None,
+        on_waiting: Callable[[str], None] = lambda _: None,
         log_dir_lost: bool = False,
         may_register: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
@@ -124,6 +125,7 @@ class BrokerServer:
         :param file_system: replaces the disk in simulations.
         :param on_replicas: called with the number of this broker's replicas each time it has applied new metadata.
         :param on_progress: called from another thread, every few seconds while logs are loaded at the start.
+        :param on_waiting: called with the reason if the start has to wait for the operator.
         :param log_dir_lost: the log folder that this broker had before is gone for good.
         :param may_register: for a worker: awaited when its logs are loaded, before it registers.
         """
@@ -131,6 +133,7 @@ class BrokerServer:
         self._file_system = file_system or RealFileSystem()
         self._on_replicas = on_replicas
         self._on_progress = on_progress
+        self._on_waiting = on_waiting
         self._log_dir_lost = log_dir_lost
         self._may_register = may_register
         self._workers = Workers(config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost)
@@ -169,6 +172,7 @@ class BrokerServer:
             self._kafka = KafkaListener(config.kafka)
             self._kafka_ports = self._kafka.bind()
         self._controller = ControllerClient(config.controllers, self._clock, config.network, config.node_id)
+        self._controller.on_behind = lambda: None if self._serving else self._on_waiting(CONTROLLERS_BEHIND)
         self._has_controller = True
         await self._confirm_cluster(claim)
         if config.worker_ids:

@@ -149,8 +149,8 @@ class ControllerServer:
             first_users=lambda: self._first_users,
             is_broker_alive=self._sessions.is_alive,
             best_logs=self._recovery.best_logs,
-            on_active=lambda: self._sessions.became_active(self._controller),
-            on_resigned=self._sessions.resigned,
+            on_active=self._became_active,
+            on_resigned=self._resigned,
             problems=self._problems,
         )
         self._metrics = ControllerMetrics(
@@ -256,9 +256,18 @@ class ControllerServer:
         self._raft.mend_files()  # the last moment at which their content is in memory
         await self._raft.stop()
 
+    def _became_active(self) -> None:
+        self._sessions.became_active(self._controller)
+        self._recovery_notices.image_changed(self._machine.image)
+
+    def _resigned(self) -> None:
+        self._sessions.resigned()
+        self._recovery_notices.image_changed(MetadataImage.empty())  # the next active controller reports them
+
     def _image_changed(self) -> None:
         self._sessions.image_changed()
-        self._recovery_notices.image_changed(self._machine.image)
+        if self._controller.is_active:
+            self._recovery_notices.image_changed(self._machine.image)
 
     async def _keep_files_whole(self) -> None:
         while True:

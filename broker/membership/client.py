@@ -12,7 +12,7 @@ import asyncio
 import logging
 import random
 import uuid
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -124,6 +124,8 @@ class ControllerClient:
         formatted as new by mistake leads a cluster of its own, perhaps at an address that brokers know."""
         self.seen = MetadataPosition()
         """How far this broker has seen the metadata. Controllers that have less are refused (rule 43)."""
+        self.on_behind: Callable[[], None] = lambda: None
+        """Called when `are_controllers_behind` becomes True."""
         self._broker_id = broker_id
         self._behind: ControllerLink | None = None
 
@@ -386,6 +388,7 @@ class ControllerClient:
         if response.is_behind and self._active is None:
             if self._behind is None:
                 logger.error("controllers_behind address=%s action=%s", link.address, CONTROLLERS_BEHIND)
+                self.on_behind()
             self._behind = link
         if seen is not None and response.cluster_id == seen.cluster_id:
             response.ready &= response.metadata_end_offset >= seen.end_offset  # older versions do not compare

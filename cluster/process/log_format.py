@@ -49,6 +49,11 @@ def report_logs_loaded(loaded: int, count: int) -> None:
     report_to_starter(f"STARTING {loaded} of {count} logs are loaded")
 
 
+def report_waiting(reason: str) -> None:
+    """Reports that a start waits for the operator."""
+    report_to_starter(f"STARTING {reason}")
+
+
 def should_log(record: logging.LogRecord) -> bool:
     """True if the record should be written. gRPC logs an error with a traceback if a client has gone before its
     response was sent. This turns it into one line at level INFO.

@@ -64,8 +64,15 @@ class RecoveryPlan:
     missing_brokers: tuple[int, ...]
 
 
-def plan_recovery(survey: Survey, *, users: Sequence[ScramCredential] = (), secret: bytes = b"") -> RecoveryPlan:
-    """`users` are added, or get these passwords. `secret` is random, and is taken if logins need one that is lost.
+def plan_recovery(
+    survey: Survey,
+    *,
+    users: Sequence[ScramCredential] = (),
+    users_if_lost: Sequence[ScramCredential] = (),
+    secret: bytes = b"",
+) -> RecoveryPlan:
+    """`users` are added, or get these passwords; `users_if_lost` only if the metadata have none. `secret` is random,
+    and is taken if logins need one that is lost.
 
     :raises RecoveryError: there is no folder of a broker, or the folders do not belong together
     """
@@ -93,6 +100,7 @@ def plan_recovery(survey: Survey, *, users: Sequence[ScramCredential] = (), secr
         topic.name: replace(topic, partitions=tuple(_raised(each, leader_epoch) for each in topic.partitions))
         for topic in topics.topics
     }
+    users = users if old.scram_credentials else (*users_if_lost, *users)
     closes_access = not base.has_all_settings and any(broker.checks_acls for broker in brokers)
     entries = (*old.access_rules.entries, *(DENY_EVERYTHING if closes_access else ()))
     image = replace(

@@ -12,7 +12,8 @@ import typer
 
 from ..machine.errors import DeployError
 from ..machine.layout import CONFIG_FILE
-from ..machine.standing_cluster import exists, lock, no_cluster
+from ..machine.security_files import first_user_options
+from ..machine.standing_cluster import StandingCluster, exists, lock, no_cluster
 from .folder import FOLDER, Folder
 
 
@@ -54,7 +55,10 @@ def recover(
         *(["--dry-run"] if dry_run else []),
         *(["--yes"] if yes else []),
     ]
-    with lock(folder) if not config and exists(folder) else contextlib.nullcontext():
+    is_standing = not config and exists(folder)
+    if is_standing and StandingCluster.load(folder).layout.is_secure:  # its folder has the passwords of its two users
+        options += [each.replace("--add-scram", "--if-users-lost", 1) for each in first_user_options(folder)]
+    with lock(folder) if is_standing else contextlib.nullcontext():
         done = subprocess.run([sys.executable, "-P", "-m", "klamm.deploy.node.recover", *options], check=False)
     if done.returncode:
         raise typer.Exit(2 if done.returncode == 2 else 1)

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ...broker.server import BrokerServer, ServingAt
 from ...cluster.process.file_system import FileSystem
-from ...cluster.process.log_format import report_logs_loaded
+from ...cluster.process.log_format import report_logs_loaded, report_waiting
 from ...cluster.process.long_lived import LongLivedReplicas
 from ...cluster.process.monitoring.metrics import Family
 from ...cluster.process.system_clock import SystemClock
@@ -77,6 +77,7 @@ class CombinedNode:
             file_system=self._disks.broker,
             on_replicas=LongLivedReplicas().counted,
             on_progress=report_logs_loaded,
+            on_waiting=report_waiting,
             log_dir_lost=log_dir_lost,
         )
 

@@ -42,13 +42,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--dry-run", action="store_true", help="only show the plan")
     parser.add_argument("--yes", action="store_true", help="do not ask")
     add_option(parser)
+    parser.add_argument("--if-users-lost", action="append", default=[], metavar="USER", help="added if none is left")
     given = parser.parse_args(arguments)
     try:
         survey, controllers = _read_folders(given.config)
         if given.save_report is not None:
             _save(survey, given.save_report)
             return 0
-        return _recover(survey, controllers, given, parse_users(parser, given.add_scram))
+        users = (parse_users(parser, given.add_scram), parse_users(parser, given.if_users_lost))
+        return _recover(survey, controllers, given, *users)
     except (KafkaConfigurationError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
         print(f"klamm recover: {error}", file=sys.stderr)
         return 2 if isinstance(error, KafkaConfigurationError) else 1
@@ -80,7 +82,11 @@ def _save(survey: Survey, file: str) -> None:
 
 
 def _recover(
-    survey: Survey, controllers: Sequence[ControllerConfig], given: argparse.Namespace, users: Sequence[ScramCredential]
+    survey: Survey,
+    controllers: Sequence[ControllerConfig],
+    given: argparse.Namespace,
+    users: Sequence[ScramCredential],
+    if_lost: Sequence[ScramCredential],
 ) -> int:
     voters = sorted(each.node_id for each in controllers)
     if not voters or len(set(voters)) < len(voters):
@@ -90,7 +96,7 @@ def _recover(
         )
     for path in given.report:
         survey.MergeFrom(read_report(path))
-    plan = plan_recovery(survey, users=users, secret=secrets.token_bytes(SECRET_BYTES))
+    plan = plan_recovery(survey, users=users, users_if_lost=if_lost, secret=secrets.token_bytes(SECRET_BYTES))
     for line in describe_plan(plan, survey, voters):
         print(textwrap.fill(line, 120, initial_indent="* ", subsequent_indent="  ", break_on_hyphens=False))
     if given.dry_run:

@@ -176,7 +176,7 @@ def test_rule_43_acls_in_doubt_deny_everything(is_in_doubt: bool) -> None:
     brokers = _brokers(_cluster(), copy=not is_in_doubt)
     brokers[0].checks_acls = True
     admin = ScramCredential.of_password("admin", ScramMechanism.SCRAM_SHA_256, "secret", b"salt", 4096)
-    image = plan_recovery(Survey(brokers=brokers), users=[admin], secret=b"s" * 32).state.image
+    image = plan_recovery(Survey(brokers=brokers), users_if_lost=[admin], secret=b"s" * 32).state.image
     rights = Authorization(True, frozenset({"User:admin"}), allows_without_entries=True)
     assert (
         rights.allows(image.access_rules, "User:app", "", Operation.READ, ResourceType.TOPIC, "orders") != is_in_doubt

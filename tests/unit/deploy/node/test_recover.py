@@ -1,0 +1,80 @@
+"""The program behind `klamm recover`, with real folders and no running node."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from uuid import uuid4
+
+import pytest
+from klamm.broker.log.checkpoints import write_topic_id
+from klamm.broker.log.folder.meta_properties import MetaProperties, write_meta_properties
+from klamm.cluster.process.file_system import RealFileSystem
+from klamm.controller.recovery.plan import RecoveryError
+from klamm.deploy.node import recover
+from klamm.deploy.node.survey import load_roles, read_report
+from klamm.proto.identifiers import BrokerId
+
+TOPIC_ID = uuid4()
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The file of a combined node with one worker. Each of its brokers has a log, and its controller has nothing."""
+
+    async def nobody(*_: object) -> None:
+        return None
+
+    monkeypatch.setattr(recover, "ask", nobody)
+    file = tmp_path / "node.properties"
+    file.write_text(
+        "node.id=1\nnum.workers=2\ncontroller.quorum.id=q\ncontroller.quorum.voters=1@localhost:9292\n"
+        "listeners=CONTROLLER://localhost:9292,GRPC://localhost:9192\n"
+        f"log.dirs={tmp_path / 'data'}\nmetadata.log.dir={tmp_path / 'metadata'}\n"
+    )
+    broker, _ = load_roles(file)
+    assert broker is not None
+    for number, config in enumerate((broker, broker.of_worker(broker.worker_ids[0]))):
+        log = config.log_dir / f"orders-{number}"
+        log.mkdir(parents=True)
+        write_topic_id(RealFileSystem(), str(log), TOPIC_ID)
+        (log / "leader-epoch-checkpoint").write_text("0\n1\n50000 0\n")
+        (log / "00000000000000000000.log").write_bytes(b"damaged" * 20)
+        properties = MetaProperties(BrokerId(config.node_id), uuid4(), "c" * 22)
+        write_meta_properties(RealFileSystem(), str(config.log_dir), properties)
+    return file
+
+
+@pytest.mark.parametrize(("option", "answer", "code"), [(["--dry-run"], "", 0), ([], "n\n", 1), ([], "", 1)])
+def test_nothing_changes_before_the_plan_is_confirmed(
+    node: Path,
+    option: list[str],
+    answer: str,
+    code: int,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    before = sorted(node.parent.rglob("*"))
+    assert recover.main(["--config", str(node), *option]) == code
+    plan = capsys.readouterr().out
+    assert "1 topics with 2 partitions" in plan and "Leader epochs go on from 60001" in plan
+    assert sorted(node.parent.rglob("*")) == before
+
+
+def test_a_second_recovery_starts_from_the_first(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert [recover.main(["--config", str(node), "--yes"]) for _ in range(2)] == [0, 0]
+    assert "The metadata come from the folder of controller 1" in capsys.readouterr().out
+
+
+def test_reports_are_private_can_be_joined_and_are_checked(node: Path) -> None:
+    report = node.with_name("report")
+    assert recover.main(["--config", str(node), "--save-report", str(report)]) == 0
+    assert report.stat().st_mode & 0o077 == 0
+    text = report.read_text()
+    report.write_text(f"a line of the container\n{text}{text}")
+    assert len(read_report(report).brokers) == 4
+    for damaged in ("", text[:100], text[:60] + text[60:].swapcase()):
+        report.write_text(damaged)
+        with pytest.raises(RecoveryError, match="no report, or is damaged"):
+            read_report(report)
