@@ -227,17 +227,24 @@ class LogDamage:
             if self.on_found is not None:
                 self.on_found()
 
-    def truncated_to(self, end_offset: int, snapshot_offset: int) -> None:
-        """Call this when the log was cut, before its state is rebuilt from the snapshot at `snapshot_offset`.
+    def truncated_to(self, end_offset: int) -> None:
+        """Call this when the log was cut."""
+        if self.any:
+            segment = self._segments.active
+            segment.damage = tuple(
+                replace(each, end_offset=min(each.end_offset, end_offset)) for each in segment.damage
+            )
+            self.save_if_possible()
+
+    def missed_by_replay(self, suspect: DamagedRange, begin: int) -> None:
+        """Call this when the producers' state, which is replayed from `begin` on, lacks these batches.
 
         :raises OSError: the disk failed.
         """
-        segment = self._segments.active
-        segment.damage = tuple(replace(each, end_offset=min(each.end_offset, end_offset)) for each in segment.damage)
-        if any(each.end_offset > snapshot_offset for each in self.ranges):
-            self.lose_state(producers_from=snapshot_offset)
+        if _is_visible(suspect, self._bounds()[0]):
+            self.lose_state(producers_from=begin)
             self.save()
-        self.save_if_possible()
+            self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
 
     def state_is_whole(self) -> None:
         """Notes that the state was rebuilt and is on disk, or that the log was emptied."""

@@ -110,6 +110,7 @@ class PartitionLog:
         self._gaps = parts.gaps
         self._reader = LogReader(storage, parts.segments, parts.epoch_cache, parts.gaps, self.damage)
         self._snapshots = parts.snapshots
+        self._snapshots.on_damage = self.damage.missed_by_replay
         self._old_segments = OldSegments(storage, parts.segments, self._reader, parts.snapshots, parts.aborted)
         self._roller = SegmentRoller(storage, parts.segments, parts.snapshots)
         self._flusher = Flusher(
@@ -591,7 +592,7 @@ class PartitionLog:
         self.log_end_offset = end_offset
         self.log_start_offset = min(self.log_start_offset, end_offset)
         self._epochs.truncate_from_end(end_offset)
-        self.damage.truncated_to(end_offset, self._snapshots.latest_up_to(end_offset))
+        self.damage.truncated_to(end_offset)
         self.aborted.truncate_to(end_offset)
         self.producer_states = self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)
         self._flush_at = self._next_flush_offset()

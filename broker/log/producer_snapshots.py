@@ -25,6 +25,7 @@ from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
 from .segments.segment import DELETED_SUFFIX, file_name
 from .segments.segment_list import SegmentList
+from .segments.segment_scan import DamagedRange, SegmentScan
 
 logger = logging.getLogger(__name__)
 
@@ -51,6 +52,8 @@ class ProducerSnapshots:
         self._offsets = sorted(offsets)
         self._unsynced: set[int] = set()
         self._deleted_files: list[str] = []
+        self.on_damage: Callable[[DamagedRange, int], None] | None = None
+        """If it is set, `state_at` checks the batches. It takes a range, and the offset where the replay has begun."""
         self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
         self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
 
@@ -169,9 +172,10 @@ class ProducerSnapshots:
             return states
         for segment in segments.from_offset(begin):
             start = segment.position_before(expected)
+            end = end_offset if segment is segments.active else segments.end_of(segment)
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
             self.due_in = _DISTANCE_BYTES if expected == begin else 0
-            for position, header in segment.headers(start):
+            for position, header in self._headers(segment, start, begin, end):
                 if header.base_offset < states.end_offset:
                     continue
                 if self.due_in <= 0 and segment is segments.active:
@@ -190,6 +194,21 @@ class ProducerSnapshots:
             states.batch_missing()
         states.end_offset = end_offset
         return states
+
+    def _headers(
+        self, segment: Segment, position: int, begin: int, end_offset: int
+    ) -> Iterator[tuple[int, RecordBatchHeader]]:
+        if self.on_damage is None:  # the loader has checked them
+            yield from segment.headers(position)
+            return
+        scan = SegmentScan(
+            segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True
+        )
+        for item in scan.run(position):
+            if not isinstance(item, DamagedRange):
+                yield item
+            elif item.end_offset > begin:
+                self.on_damage(item, begin)
 
     def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
         """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches

@@ -223,7 +223,6 @@ def test_rule_39_nothing_is_served_that_depends_on_a_damaged_marker_until_it_is_
         append(each, b"plain")
         append(each, b"truncated")
     disk.flip_bit(_path(log, 0), 8 * (marker + 45))
-    _scrub(log)
     log.truncate_to(Offset(5))
     log.close()
     log = reopened(disk, CONFIG, clean=True, recovery_point=5)  # with a snapshot that lacks the marker
