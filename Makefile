@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -139,6 +139,9 @@ endif
 chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and check the results; as root, each node gets its own network; by the seed, or with SECURE=yes, clients log in over TLS
 	$(BIN)/python -P tests/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))
+
+damage: dev  ## damage the files of real brokers at random for ROUNDS=20, and check that they heal and lose nothing; SEED=7 begins with that seed
+	PYTHONPATH=tests $(BIN)/python -m damage --rounds $(or $(ROUNDS),20) $(if $(SEED),--seed $(SEED))
 
 soak: dev  ## run a steady load for MINUTES=5 at RATE (default: half the capacity) with RESTARTS=3 broker restarts per minute, and check for leaks
 	$(BIN)/python tests/soak/run.py --minutes $(or $(MINUTES),5) --restarts $(or $(RESTARTS),3) \

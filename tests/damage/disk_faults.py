@@ -1,0 +1,116 @@
+"""Random damage to the folder of a broker. Files are found by listing it, so new kinds of files are hit as well."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections import defaultdict
+from pathlib import Path
+from random import Random
+from typing import Final
+
+SECTOR_BYTES: Final = 512
+HEADER_BYTES: Final = 21
+"""Base offset, length, leader epoch, magic and CRC of a batch: the part that the CRC does not cover."""
+
+
+def damage(folder: Path, old_copy: Path, random: Random, *, is_running: bool) -> str:
+    """Does one kind of damage to `folder`, and says which. `old_copy` is what it held earlier."""
+    while True:
+        if not is_running and random.random() < 0.15:
+            return _damage_folder(folder, old_copy, random)
+        path = _choose_file(folder, random)
+        fault = random.choice((_flip_bit, _flip_bit, _flip_bit, _zero_sector, _shorten, _delete, _bring_back))
+        with contextlib.suppress(FileNotFoundError):  # a running broker deletes files, too
+            if words := fault(path, old_copy / path.relative_to(folder), random):
+                return f"{path.relative_to(folder)}: {words}"
+
+
+def copy_folder(folder: Path, target: Path) -> None:
+    """Copies file by file, as a backup program does while the broker goes on."""
+    shutil.rmtree(target, ignore_errors=True)
+    for parent, _, names in os.walk(folder):
+        into = target / Path(parent).relative_to(folder)
+        into.mkdir(parents=True, exist_ok=True)
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copy2(Path(parent, name), into / name)
+
+
+def _choose_file(folder: Path, random: Random) -> Path:
+    """A segment in half of the cases. Otherwise each kind of file is as likely as the others, however many it has."""
+    by_kind: dict[str, list[Path]] = defaultdict(list)
+    for parent, _, names in os.walk(folder):
+        for path in (Path(parent, name) for name in names):
+            by_kind[path.name.lstrip("0123456789")].append(path)
+    kind = ".log" if ".log" in by_kind and random.random() < 0.5 else random.choice(sorted(by_kind))
+    return random.choice(sorted(by_kind[kind]))
+
+
+def _damage_folder(folder: Path, old_copy: Path, random: Random) -> str:
+    partitions = sorted(each.name for each in folder.iterdir() if any(each.glob("*.log")))
+    name = random.choice(partitions) if partitions and random.random() < 0.6 else "."
+    shutil.rmtree(folder / name)
+    if (old_copy / name).exists() and (name == "." or random.random() < 0.6):
+        shutil.copytree(old_copy / name, folder / name)
+        return f"{name}/: replaced by an old copy"
+    return f"{name}/: deleted"
+
+
+def _flip_bit(path: Path, _: Path, random: Random) -> str:
+    content = path.read_bytes()
+    if not content:
+        return ""
+    position = random.randrange(len(content))
+    if path.suffix == ".log" and random.random() < 0.3:
+        position = min(random.choice(_batch_positions(content)) + random.randrange(HEADER_BYTES), len(content) - 1)
+    bit = random.randrange(8)
+    _overwrite(path, position, bytes([content[position] ^ (1 << bit)]))
+    return f"bit {bit} of byte {position} flipped"
+
+
+def _zero_sector(path: Path, _: Path, random: Random) -> str:
+    size = path.stat().st_size
+    if not size:
+        return ""
+    position = random.randrange(0, size, SECTOR_BYTES)
+    _overwrite(path, position, bytes(min(SECTOR_BYTES, size - position)))
+    return f"the sector at {position} zeroed"
+
+
+def _shorten(path: Path, _: Path, random: Random) -> str:
+    content = path.read_bytes()
+    if not content:
+        return ""
+    size = random.randrange(len(content))
+    if path.suffix == ".log" and random.random() < 0.5:  # between two batches, where nothing looks torn
+        size = random.choice(_batch_positions(content))
+    os.truncate(path, size)
+    return f"cut from {len(content)} to {size} bytes"
+
+
+def _delete(path: Path, _: Path, __: Random) -> str:
+    path.unlink()
+    return "deleted"
+
+
+def _bring_back(path: Path, old: Path, _: Random) -> str:
+    content = old.read_bytes()
+    if content == path.read_bytes():
+        return ""
+    path.write_bytes(content)
+    return "replaced by an old copy"
+
+
+def _overwrite(path: Path, position: int, content: bytes) -> None:
+    with path.open("r+b") as file:
+        file.seek(position)
+        file.write(content)
+
+
+def _batch_positions(content: bytes) -> list[int]:
+    positions = [0]
+    while (after := positions[-1] + 12 + int.from_bytes(content[positions[-1] + 8 :][:4], "big")) < len(content):
+        positions.append(after)
+    return positions
