@@ -15,7 +15,7 @@ _NAMES_SHOWN: Final = 20
 def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> list[str]:
     """Returns one paragraph for each thing that the operator should know. `voters` are the controllers afterwards."""
     image, base, topics = plan.state.image, plan.base, plan.topics
-    lines = [f"Cluster {image.cluster_id}: {len(image.topics)} topics with {image.partition_count} partitions."]
+    lines = [f"Cluster {image.cluster_id}, topics: {len(image.topics)}, partitions: {image.partition_count}."]
     lines += [f"Controller {each.controller_id}: {each.damage}." for each in survey.controllers if each.damage]
     lines.append(
         f"The metadata come from {base.source}, up to offset {base.image.end_offset}."

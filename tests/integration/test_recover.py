@@ -43,7 +43,7 @@ def test_rule_43_an_old_copy_is_named_by_the_status_and_recovered_with_a_report(
         assert refused.returncode == 1 and "these controllers are running: 1" in refused.stderr
         cluster.kill(controller.name)
         done = _recover("--config", controller.config_path, "--report", tmp_path / "report", answer="y\n")
-        assert done.returncode == 0 and "1 topics with 1 partitions" in done.stdout, done.stderr
+        assert done.returncode == 0 and "topics: 1, partitions: 1" in done.stdout, done.stderr
         assert list(controller.data_folder.glob("set-aside-*/metadata.journal"))
 
         cluster.start_node(controller.name)

@@ -14,13 +14,14 @@ from typing import Final
 from ....cluster.process.file_system import FileSystem, read_file
 from ....proto.errors import KafkaError
 from ....proto.identifiers import NONE_ID, Offset
-from ....proto.records.batch import HEADER_SIZE, RecordBatchHeader, parse_header
+from ....proto.records.batch import RecordBatchHeader
 from ....proto.recovery_pb2 import LogSurvey
 from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
 from ..errors import CorruptFileError
 from ..producer_snapshots import SNAPSHOT_SUFFIX
 from ..producer_state import ProducerStates
 from ..segments.segment import LOG_SUFFIX
+from ..segments.segment_scan import SegmentScan, WholeBatch
 from .names import is_partition_folder
 
 _NUMBERED: Final = re.compile(r"(\d{20})(\.\w+)")
@@ -63,20 +64,24 @@ def _numbers(file_system: FileSystem, directory: str, files: list[str]) -> tuple
                 producer_ids.update(ProducerStates.decode(read_file(file_system, path), Offset(int(found[1]))))
                 has_snapshot = True
             elif found[2] == LOG_SUFFIX and not has_batches:
-                for header in _headers(file_system, path):
+                for header in _headers(file_system, path, int(found[1])):
                     epochs.add(header.partition_leader_epoch)
                     producer_ids.add(header.producer_id)
                     has_batches = True
     return {epoch for epoch in epochs if 0 <= epoch < 2**31}, producer_ids
 
 
-def _headers(file_system: FileSystem, path: str) -> Iterator[RecordBatchHeader]:
+def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[RecordBatchHeader]:
+    """Those of all whole batches, also after damage."""
     descriptor = file_system.open(path, read_only=True)
     try:
-        position = 0
-        while len(data := file_system.pread(descriptor, HEADER_SIZE, position)) == HEADER_SIZE:
-            header = parse_header(data)
-            yield header
-            position += max(header.size_bytes, HEADER_SIZE)
+        scan = SegmentScan(
+            lambda position, size: file_system.pread(descriptor, size, position),
+            status.size if (status := file_system.status(path)) else 0,
+            base_offset=base_offset,
+            end_offset=None,
+            gaps=True,
+        )
+        yield from (each.header for each in scan.run() if isinstance(each, WholeBatch))
     finally:
         file_system.close(descriptor)

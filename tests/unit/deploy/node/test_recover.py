@@ -41,7 +41,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (log / "leader-epoch-checkpoint").write_text("0\n1\n50000 0\n")
         (log / "00000000000000000000.log").write_bytes(b"damaged" * 20)
         properties = MetaProperties(BrokerId(config.node_id), uuid4(), "c" * 22)
-        write_meta_properties(RealFileSystem(), str(config.log_dir), properties)
+        write_meta_properties(RealFileSystem(), str(config.log_dir), properties.encode().encode())
     return file
 
 
@@ -58,7 +58,7 @@ def test_nothing_changes_before_the_plan_is_confirmed(
     before = sorted(node.parent.rglob("*"))
     assert recover.main(["--config", str(node), *option]) == code
     plan = capsys.readouterr().out
-    assert "1 topics with 2 partitions" in plan and "Leader epochs go on from 60001" in plan
+    assert "topics: 1, partitions: 2" in plan and "Leader epochs go on from 60001" in plan
     assert sorted(node.parent.rglob("*")) == before
 
 
