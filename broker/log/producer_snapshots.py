@@ -23,7 +23,7 @@ from .errors import CorruptFileError
 from .offset_gaps import lacks_records
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
-from .segments.segment import DELETED_SUFFIX, file_name
+from .segments.segment import DELETED_SUFFIX, Segment, file_name
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange, SegmentScan
 
