@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right, insort
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Final
 
 from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
@@ -25,7 +25,7 @@ from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
 from .segments.segment import DELETED_SUFFIX, Segment, file_name
 from .segments.segment_list import SegmentList
-from .segments.segment_scan import DamagedRange, SegmentScan
+from .segments.segment_scan import DamagedRange, SegmentScan, WholeBatch
 
 logger = logging.getLogger(__name__)
 
@@ -52,8 +52,8 @@ class ProducerSnapshots:
         self._offsets = sorted(offsets)
         self._unsynced: set[int] = set()
         self._deleted_files: list[str] = []
-        self.on_damage: Callable[[DamagedRange, int], None] | None = None
-        """If it is set, `state_at` checks the batches. It takes a range, and the offset where the replay has begun."""
+        self.on_damage: Callable[[DamagedRange, int], None] = lambda *_: None
+        """Takes a range that `state_at` has to skip, and the offset where the replay has begun."""
         self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
         self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
 
@@ -160,9 +160,12 @@ class ProducerSnapshots:
         end_offset: Offset,
         trusted: Offset,
         on_abort: Callable[[int, AbortMarker], None],
+        checked: Container[int] = (),
     ) -> ProducerStates:
         """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the headers after
         it. Calls `on_abort` with each aborted transaction that ended there, and the base offset of its segment.
+
+        The batches are checked, except in the segments whose base offsets are in `checked`.
         """
         first = segments.base_offset
         states = self.load_latest(first, min(max(trusted, first), end_offset))
@@ -175,7 +178,8 @@ class ProducerSnapshots:
             end = end_offset if segment is segments.active else segments.end_of(segment)
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
             self.due_in = _DISTANCE_BYTES if expected == begin else 0
-            for position, header in self._headers(segment, start, begin, end):
+            is_checked = segment.base_offset in checked
+            for position, header in segment.headers(start) if is_checked else self._whole(segment, start, begin, end):
                 if header.base_offset < states.end_offset:
                     continue
                 if self.due_in <= 0 and segment is segments.active:
@@ -195,16 +199,8 @@ class ProducerSnapshots:
         states.end_offset = end_offset
         return states
 
-    def _headers(
-        self, segment: Segment, position: int, begin: int, end_offset: int
-    ) -> Iterator[tuple[int, RecordBatchHeader]]:
-        if self.on_damage is None:  # the loader has checked them
-            yield from segment.headers(position)
-            return
-        scan = SegmentScan(
-            segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True
-        )
-        for item in scan.run(position):
+    def _whole(self, segment: Segment, position: int, begin: int, end_offset: int) -> Iterator[WholeBatch]:
+        for item in _scan(segment, end_offset).run(position):
             if not isinstance(item, DamagedRange):
                 yield item
             elif item.end_offset > begin:
@@ -212,16 +208,17 @@ class ProducerSnapshots:
 
     def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
         """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches
-        and those since the latest snapshot before it.
+        and those since the latest snapshot before it. Damaged batches are skipped; the caller must look for them.
         """
         first = segments.base_offset
         states = self.read_latest(first, base_offset)
         for segment in segments.from_offset(states.end_offset):
             if segment.base_offset > base_offset:
                 break
-            for position, header in segment.headers():
+            scan = _scan(segment, None)
+            for position, header in (each for each in scan.run() if isinstance(each, WholeBatch)):
                 if header.producer_id >= 0 and header.base_offset >= states.end_offset:
-                    aborted = replay_batch(states, segment.pread, position, header)
+                    aborted = replay_batch(states, scan.read, position, header)
                     if aborted is not None and segment.base_offset == base_offset:
                         yield aborted
 
@@ -260,6 +257,10 @@ class ProducerSnapshots:
         for offset in [offset for offset in self._offsets if begin <= offset < end]:
             self._offsets.remove(offset)
             remove_if_present(self._file_system, self.path(offset))
+
+
+def _scan(segment: Segment, end_offset: int | None) -> SegmentScan:
+    return SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True)
 
 
 def replay_batch(

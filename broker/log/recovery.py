@@ -17,6 +17,7 @@ import logging
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -29,7 +30,7 @@ from .checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, wri
 from .damage import DamagedRange, FoundDamage
 from .epoch_cache import EpochCache, EpochEntry
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
-from .errors import CorruptFileError
+from .errors import CorruptFileError, DamagedBatchError
 from .log_config import LogConfig
 from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
@@ -53,6 +54,7 @@ from .segments.segment import (
     Segment,
 )
 from .segments.segment_list import SegmentList
+from .segments.segment_scan import WholeBatch
 from .segments.segment_summary import read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
@@ -504,9 +506,15 @@ class _Loader:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
         if not ranges:
-            return self._snapshots.state_at(rows, end, trusted, self._aborted.add), None
+            self._snapshots.on_damage = self._stop_replay
+            with suppress(DamagedBatchError):  # in a segment that was taken on trust, and whose snapshot is gone
+                return self._snapshots.state_at(rows, end, trusted, self._aborted.add, self._scanned), None
         states = self._snapshots.load_latest(rows.base_offset, min(max(trusted, rows.base_offset), end))
         return states, self._recovery.replay_to_end(states, self._segments, end)
+
+    def _stop_replay(self, damage: DamagedRange, _: int) -> None:
+        if damage.end_offset > self._start:
+            raise DamagedBatchError(damage.reason)
 
     def _read_epochs(self) -> EpochCache | None:
         try:
@@ -561,7 +569,8 @@ class _Loader:
         for segment in self._segments:
             if segment.base_offset < known_from and segment.base_offset not in self._scanned:
                 after = segment.base_offset
-                for _, header in segment.headers():
+                items = self._recovery.scan_of(segment, None).run()
+                for header in (each.header for each in items if isinstance(each, WholeBatch)):
                     if header.base_offset >= known_from:
                         break
                     epoch = header.partition_leader_epoch

@@ -436,8 +436,8 @@ class Segment:
             indexed_last, position = self.offset_index.lookup(offset - 1)
         except CorruptFileError:
             return 0
-        fits = position + HEADER_SIZE <= self.size
-        return position if fits and parse_header(self.pread(position, HEADER_SIZE)).last_offset == indexed_last else 0
+        data = self._pread_if_possible(position, HEADER_SIZE) if position + HEADER_SIZE <= self.size else b""
+        return position if len(data) == HEADER_SIZE and parse_header(data).last_offset == indexed_last else 0
 
     def scan(self, position: int = 0) -> Iterator[tuple[bytes, int]]:
         """Yields the batches from `position` on, see `scan_batches`."""
