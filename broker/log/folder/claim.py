@@ -13,14 +13,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 from uuid import uuid4
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space, read_file, user_of
-from ....cluster.process.folder_owner import LOCK, describe_other_owner
+from ....cluster.process.folder_owner import LOCK, META_PROPERTIES, describe_other_owner
 from ....proto.identifiers import BrokerId
 from ..errors import LogDirectoryError
-from .meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from .checked_checkpoint import CHECKED_CHECKPOINT
+from .meta_properties import MetaProperties, read_copy, read_meta_properties, write_meta_properties
 from .run_marker import RUN_MARKER
+
+_OWN_FILES: Final = (RUN_MARKER, CHECKED_CHECKPOINT)
+"""Only a broker of Klamm writes these."""
 
 
 class FolderClaim:
@@ -36,6 +41,7 @@ class FolderClaim:
         self._node_id = node_id
         self._lock: int | None = None
         self.was_damaged = False  # `meta.properties`; its copy has stood in for it
+        self._is_unchecked = False  # a broker of Klamm has used the folder, and the copy is missing or damaged
         self._to_restore: bytes | None = None  # its content, if the file or the copy does not have it
         # Before the lock: even if it were held for a moment only, an Apache Kafka that is starting would fail.
         self._on_disk = self._look()
@@ -52,7 +58,7 @@ class FolderClaim:
         """:raises LogDirectoryError: the folder has data of another cluster"""
         own = self._properties.cluster_id
         if own is not None and own != cluster_id:
-            raise LogDirectoryError(
+            raise self._refusal(
                 f"{self.folder} has data of another cluster ({own}, not {cluster_id}); set log.dirs to another "
                 "directory, or controller.quorum.bootstrap.servers to the controllers of the right cluster. If these "
                 "have lost their data and were formatted again, run `klamm recover`"
@@ -106,11 +112,15 @@ class FolderClaim:
     def _look(self) -> MetaProperties | None:
         """Returns None if the folder has no data of any owner, or lost the file that names this broker."""
         try:
-            found = read_meta_properties(self._file_system, self.folder, self._node_id)
+            was_used = any(self._file_system.status(f"{self.folder}/{name}") is not None for name in _OWN_FILES)
+            self._is_unchecked = was_used and read_copy(self._file_system, self.folder) is None
+            try:
+                found = read_meta_properties(self._file_system, self.folder, self._node_id)
+            except LogDirectoryError as error:
+                raise self._refusal(str(error)) from error
             if found is None:
                 # After the loss of the file, the folder counts as another disk (rule 19).
-                lost = self._file_system.status(f"{self.folder}/{RUN_MARKER}") is not None
-                other = None if lost else describe_other_owner(_Files(self._file_system), self.folder)
+                other = None if was_used else describe_other_owner(_Files(self._file_system), self.folder)
                 if other is not None:
                     raise LogDirectoryError(
                         f"{self.folder} {other}. Klamm has changed nothing there; set log.dirs to a new directory"
@@ -121,7 +131,7 @@ class FolderClaim:
         properties, self.was_damaged = found.properties, found.is_damaged
         self._to_restore = found.content if found.is_damaged or found.lacks_copy else None
         if properties.node_id != self._node_id:
-            raise LogDirectoryError(
+            raise self._refusal(
                 f"{self.folder} has the data of broker {properties.node_id}, not of broker {self._node_id}; set "
                 "log.dirs to the directory of this broker, or correct node.id"
             )
@@ -147,6 +157,15 @@ class FolderClaim:
             self.release()
             raise
         self._properties = self._on_disk or self._properties
+
+    def _refusal(self, message: str) -> LogDirectoryError:
+        """Without a checksum, damage cannot be told from a folder of another owner. Only the operator knows."""
+        if self._is_unchecked:
+            message += (
+                f". If the directory does belong to this broker and this cluster, delete {self.folder}/"
+                f"{META_PROPERTIES}: the broker then keeps its logs, and writes the file again"
+            )
+        return LogDirectoryError(message)
 
     def _unusable(self, error: OSError) -> LogDirectoryError:
         return LogDirectoryError(f"cannot use the log directory {self.folder}: {error}")

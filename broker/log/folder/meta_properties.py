@@ -60,9 +60,7 @@ def read_meta_properties(
     :raises LogDirectoryError: the file is Apache Kafka's, or it is damaged and there is no copy.
     :raises OSError: the disk failed.
     """
-    copy = None
-    with suppress(FileNotFoundError, CorruptFileError):
-        copy = read_checked(file_system, f"{folder}/{META_PROPERTIES_COPY}")
+    copy = read_copy(file_system, folder)
     try:
         data = read_small_file(file_system, f"{folder}/{META_PROPERTIES}")
     except FileNotFoundError:
@@ -74,6 +72,13 @@ def read_meta_properties(
         if node_id in (None, properties.node_id):
             return FoundProperties(properties, copy, is_damaged=True)
     return None if data is None else FoundProperties(_parse(data, folder), data, lacks_copy=data != copy)
+
+
+def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
+    """Returns the content of the copy; None if it is missing or damaged. :raises OSError: the disk failed."""
+    with suppress(FileNotFoundError, CorruptFileError):
+        return read_checked(file_system, f"{folder}/{META_PROPERTIES_COPY}")
+    return None
 
 
 def _is_damaged(data: bytes, copy: bytes, folder: str) -> bool:
@@ -103,8 +108,7 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         return MetaProperties(node_id, directory_id, entries.get("cluster.id"))
     except (KeyError, ValueError) as error:
         raise LogDirectoryError(
-            f"{path} is damaged ({error}); restore it, or move the directory {folder} away to start this broker "
-            "without data"
+            f"{path} is damaged ({error}); restore it, or set log.dirs to another directory"
         ) from error
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from fnmatch import fnmatch
 from typing import TYPE_CHECKING, Any, Final
 
+from klamm.broker.log.errors import LogDirectoryError
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.raft.journal import Journal
 from simulator.damage.copies import BROKER_FOLDER, Copies, Record, is_segment, partition_named_by, segments_of
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     DiskNode = BrokerNode | ControllerNode
 
 CONTROLLER_FOLDER: Final = "/simulated/controller"
+NAME_FILE: Final = f"{BROKER_FOLDER}/meta.properties"
 _UNREADABLE: Final = b"\xee"
 
 Files = Mapping[str, bytes]
@@ -182,6 +184,11 @@ class Injector:
 def folder_of(node: Any) -> str:
     """The data folder of a broker or a controller."""
     return BROKER_FOLDER if node.name.startswith("broker") else CONTROLLER_FOLDER
+
+
+def is_told_to_delete_name(error: BaseException | None) -> bool:
+    """True if a broker has refused its folder, because `meta.properties` and its copy are damaged."""
+    return isinstance(error, LogDirectoryError) and f"delete {NAME_FILE}" in str(error)
 
 
 def _is_in(path: str, folder: str) -> bool:

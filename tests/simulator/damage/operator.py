@@ -14,7 +14,7 @@ from klamm.controller.raft.quorum_folder import readmit
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.administration import operate
 from simulator.damage.faults import reset_clocks
-from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.damage.injector import CONTROLLER_FOLDER, NAME_FILE, is_told_to_delete_name
 from simulator.damage.lost_quorum import recover
 from simulator.ledger import Place
 from simulator.oracles.sight import problems_of
@@ -49,6 +49,12 @@ class Operator:
             await asyncio.sleep(_LOOK_S)
             if self._world.damage.controller is not None:
                 self._look_after(self._world.damage.controller)
+            for broker in self._world.brokers.values():
+                if not broker.running and is_told_to_delete_name(broker.exit_error):
+                    self._world.transcript.note(f"delete_name {broker.name}")
+                    self._world.damage.lose(broker, NAME_FILE)
+                    broker.exit_error = None
+                    broker.start()
             if self._is_healed:
                 self._decide_conflicts()
 

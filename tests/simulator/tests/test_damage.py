@@ -59,6 +59,17 @@ def test_rule_25_a_controller_with_a_damaged_journal_is_readmitted() -> None:
     assert "readmit controller-1" in run_script(script).transcript
 
 
+def test_rule_40_a_broker_whose_name_and_its_copy_are_damaged_comes_back_with_its_logs() -> None:
+    async def script(world: ClusterWorld) -> None:
+        await first_segment(world)
+        node = world.brokers[1]
+        node.kill()
+        for path in world.damage.files(node, "meta.properties*"):
+            assert world.damage.shorten(node, path, 55)
+
+    assert "delete_name broker-1" in run_script(script).transcript
+
+
 def test_damage_changes_no_run_without_it() -> None:
     plans = {seed: draw_mixed(seed) for seed in range(100)}
     assert all(plan.has_damage or plan == draw(seed) for seed, plan in plans.items())

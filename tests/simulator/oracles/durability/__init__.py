@@ -23,6 +23,7 @@ from klamm.controller.raft.journal import Journal
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from simulator.damage.copies import Record, segments_of
+from simulator.damage.injector import is_told_to_delete_name
 from simulator.machine.process import current_process
 from simulator.oracles.durability.last_copy import LastCopyOracle
 from simulator.oracles.durability.served import ServedOracle
@@ -82,7 +83,10 @@ class DurabilityOracle:
         return key in self._lost and any((each, key) in self._oracles.decay for each in state.replicas)
 
     def has_provoked(self, where: str, error: BaseException) -> bool:
-        """Rule 25: a controller stops if its files are damaged, and says what to do."""
+        """Rule 25: a controller stops if its files are damaged, and says what to do. So does a broker that cannot
+        tell whose folder it has."""
+        if is_told_to_delete_name(error):
+            return any(node.name == where and self._damage.has_hit(node) for node in self._world.brokers.values())
         damaged = self._damage.controller
         return damaged is not None and where == damaged.name and isinstance(error, DataFolderError)
 

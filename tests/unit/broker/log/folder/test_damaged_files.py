@@ -16,7 +16,7 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
 from harness.log_builder import append, content, end, offsets, write
-from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
@@ -173,6 +173,22 @@ def test_nothing_is_rebuilt_or_missed_in_a_whole_folder(stop: str) -> None:
     assert (list(manager.rebuilt.take()), manager.short_logs, vouches(manager)) == ([], {}, stop != "rebooted")
 
 
+@pytest.mark.parametrize("copy", [None, b"damaged"])
+@pytest.mark.parametrize("harm", [(b"node.id=1", b"node.id=3"), (b"=cluster", b"=bluster"), (b"version", b"wersion")])
+def test_rule_40_the_operator_is_told_how_to_keep_the_logs_of_a_folder_without_a_name(
+    harm: tuple[bytes, bytes], copy: bytes | None
+) -> None:
+    expected, disk, path = served(opened(stopped("clean"))), stopped("clean"), "/data/meta.properties"
+    disk.overwrite(path, disk.contents()[path].replace(*harm))
+    disk.overwrite(f"{path}.copy", copy)
+    disk.overwrite(RUN_MARKER, None)
+    with pytest.raises(LogDirectoryError, match=f"delete {path}"):
+        LogManager.open("/data", node_id=BrokerId(1), clock=FakeClock(), file_system=disk, cluster_id="cluster")
+    disk.overwrite(path, None)
+    manager = opened(disk)
+    assert manager.log_dir_id != expected[0] and served(manager)[2:] == expected[2:]
+
+
 def test_a_clean_start_reads_no_segment_and_no_index() -> None:
     disk = stopped("clean")
     for path in disk.files:
@@ -224,11 +240,15 @@ def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_mends
                 assert not list(manager.rebuilt.take()), f"{path}: {what}"
 
 
-def test_rule_40_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_silence() -> None:
+@pytest.mark.parametrize("is_unreadable", [True, False])
+def test_rule_40_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_silence(is_unreadable: bool) -> None:
     disk = stopped("clean")
     log = opened(disk).logs[KEY]
     path = segments_of(disk, "t")[1]
-    disk.flip_bit(path, 8 * 50)  # in a producer id
+    if is_unreadable:
+        disk.fail_sector(path, 0, 512)
+    else:
+        disk.flip_bit(path, 8 * 50)  # in a producer id
     disk.overwrite(path.replace(".log", ".txnindex"), None)
     with pytest.raises(LogCorruptError):
         log.aborted_transactions(Offset(base_of(path)), log.log_end_offset)
@@ -289,6 +309,20 @@ def test_rule_40_a_missing_segment_is_a_damaged_range(stop: str, name: str, key:
         with pytest.raises(LogCorruptError):
             log.read(Offset(first), max_bytes=1, end_offset=log.log_end_offset)
         disk.crash()
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize("is_unreadable", [True, False])
+def test_rule_40_producers_are_not_rebuilt_from_unchecked_batches(stop: str, is_unreadable: bool) -> None:
+    disk = stopped(stop)
+    path = segments_of(disk, "t")[1]
+    for snapshot in [each for each in disk.files if each.endswith(".snapshot")]:
+        disk.overwrite(snapshot, None)
+    if is_unreadable:
+        disk.fail_sector(path, 0, 512)
+    else:
+        disk.flip_bit(path, 8 * 50)  # in a producer id
+    assert opened(disk).logs[KEY].damage.producers_unknown_from == base_of(path)
 
 
 @pytest.mark.parametrize("stop", STOPS)
