@@ -17,6 +17,8 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, N
 _TRIES: Final = 5
 """A fault tries this many places to find one where the premise allows damage."""
 _DAY_MS: Final = 86_400_000
+_SECTOR_BYTES: Final = 512
+"""No disk loses less at a time, so a broker does not try to read a part of a sector that has failed."""
 
 
 # --- stopping and starting -----------------------------------------------------------------------------------
@@ -105,8 +107,7 @@ def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, r
         return damage.flip_bit(node, path, min(position, len(content) - 1) * 8 + random.randrange(8))
     if way == "shorten":
         return damage.shorten(node, path, position if random.random() < 0.8 else 0)
-    size = random.choice((64, 512))
-    return damage.fail_sector(node, path, position - position % size, size)
+    return damage.fail_sector(node, path, position - position % _SECTOR_BYTES, _SECTOR_BYTES * random.choice((1, 1, 2)))
 
 
 def _batch_positions(content: bytes) -> list[int]:

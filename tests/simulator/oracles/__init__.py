@@ -232,8 +232,10 @@ class Oracles:
             whole_readers = [(poll, promised) for poll, promised in given if "reader" in poll.consumer]
             self.promises.read_on(f"{name}-{state.partition}", leaders, whole_readers, deleted_below)
         # A log starts after offset 0 only if records were deleted; otherwise the records before its start are missing.
+        # The compaction oracle does not see what a replica removes while it counts as damaged.
+        aborted = {(each.offset, each.key, each.value) for each in self.world.damage.copies.of(partition).aborted}
         leaders = leaders._replace(
-            start_offset=min(leaders.start_offset, deleted_below), undone=self.compactions.undone(partition)
+            start_offset=min(leaders.start_offset, deleted_below), undone=self.compactions.undone(partition) | aborted
         )
         unknown = {send.key for send in ledger.sends if send.value is None and send.acked_s is None and not send.failed}
         self.promises.partition(

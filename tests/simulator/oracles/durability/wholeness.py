@@ -66,6 +66,10 @@ class Wholeness:
         paths = segments_of(files, str(replica))
         if replica.log.segments.active.path not in files:
             return "lacks its active segment"
+        for segment in replica.log.segments:
+            is_visible = replica.log.damage.end_of(segment) > replica.log.log_start_offset
+            if is_visible and segment.path in files and len(files[segment.path].data) != segment.size:
+                return f"has not noticed that {segment.path} was replaced"
         for path, next_path in zip(paths, (*paths[1:], None), strict=True):
             after = replica.log.log_end_offset + 1 if next_path is None else int(next_path[-24:-4])
             for before in known.scan(bytes(files[path].data)).garbage_before:
