@@ -43,7 +43,9 @@ class ElectionEvidence(NamedTuple):
     is_deposed: bool = False
     """The last leader was deposed, and only a comparison elects the next one."""
     is_unvouched: bool = False
-    """No replica was presumed whole when the `uncompared_replicas` were passed over."""
+    """No replica was presumed whole when the `uncompared_replicas` were passed over, or they have disproved it."""
+    complete_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
+    """The leader of this epoch was presumed whole then. If it was, no other replica has further records of it."""
 
 
 NO_EVIDENCE: Final = ElectionEvidence()
@@ -113,6 +115,11 @@ class PartitionImage:
     def is_holder(self, replica: BrokerId) -> bool:
         """True if this replica had every committed record when it left the ISR, and has the same disk."""
         return replica in self.eligible_leader_replicas or replica in self.evidence.last_known_elr
+
+    @property
+    def last_led_epoch(self) -> LeaderEpoch:
+        """While there is no leader: an epoch in which no other replica than `last_known_leader` has led."""
+        return LeaderEpoch(self.leader_epoch - 1)
 
     def must_keep_log(self, replica: BrokerId) -> bool:
         """True if this follower must not truncate any record, not even above its high watermark.
@@ -195,6 +202,8 @@ class PartitionImage:
         elections.uncommitted_leader_epoch = self.evidence.uncommitted_leader_epoch
         elections.deposed = self.evidence.is_deposed
         elections.unvouched = self.evidence.is_unvouched
+        if self.evidence.complete_leader_epoch != NO_LEADER_EPOCH:
+            elections.complete_leader_epoch = self.evidence.complete_leader_epoch
 
     def check(self) -> None:
         """Checks the invariants in the module docstring.
@@ -242,6 +251,7 @@ def _evidence_of(message: metadata_pb2.ElectionState) -> ElectionEvidence:
         LeaderEpoch(message.uncommitted_leader_epoch),
         message.deposed,
         message.unvouched,
+        LeaderEpoch(message.complete_leader_epoch) if message.HasField("complete_leader_epoch") else NO_LEADER_EPOCH,
     )
 
 

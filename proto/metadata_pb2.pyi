@@ -333,6 +333,7 @@ class ElectionState(_message.Message):
     UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
+    COMPLETE_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     eligible_since_offset: _builtins.int
     uncommitted_leader_epoch: _builtins.int
     """-1: none"""
@@ -340,6 +341,7 @@ class ElectionState(_message.Message):
     unvouched: _builtins.bool
     unclean_leader_epoch: _builtins.int
     """-1: none"""
+    complete_leader_epoch: _builtins.int
     @_builtins.property
     def last_known_elr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -357,12 +359,15 @@ class ElectionState(_message.Message):
         unclean_leader_epoch: _builtins.int = ...,
         uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
+        complete_leader_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unvouched", b"unvouched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unvouched", b"unvouched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__complete_leader_epoch: _TypeAlias = _typing.Literal["complete_leader_epoch"]  # noqa: Y015
+    _WhichOneofArgType__complete_leader_epoch: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__complete_leader_epoch) -> _WhichOneofReturnType__complete_leader_epoch | None: ...
 
 Global___ElectionState: _TypeAlias = ElectionState  # noqa: Y015
 

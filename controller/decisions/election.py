@@ -146,6 +146,7 @@ class PartitionChange:
     new_leader_epoch: bool = False  # also if the leader stays
     uncompared_replicas: tuple[BrokerId, ...] | None = None
     conflicting_replicas: tuple[BrokerId, ...] | None = None
+    unvouches: bool = False  # a replica that was presumed whole has turned out not to be
     deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
     comparison: command_pb2.LogElection | None = None  # what `isr` comes from
     imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
@@ -217,10 +218,11 @@ class PartitionChange:
             target.uncompared_replicas = tuple(each for each in outside if each in uncompared)
             target.conflicting_replicas = tuple(each for each in outside if each in conflicting)
         is_unvouched = bool(target.uncompared_replicas) and (
-            was.is_unvouched or (self.comparison is not None and not self.comparison.vouched)
+            was.is_unvouched or self.unvouches or (self.comparison is not None and not self.comparison.vouched)
         )
+        complete = self._complete_leader_epoch() if target.uncompared_replicas else NO_LEADER_EPOCH
         if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
-            target.evidence = ElectionEvidence(is_unvouched=True) if is_unvouched else NO_EVIDENCE
+            target.evidence = ElectionEvidence(is_unvouched=is_unvouched, complete_leader_epoch=complete)
             return
         # A lower min.insync.replicas may let the leader commit, so the ELR and all that goes with it are cleared.
         is_cleared = self.eligible_leader_replicas is not None and self.comparison is None
@@ -236,7 +238,18 @@ class PartitionChange:
         if self.comparison is not None and uncommitted == NO_LEADER_EPOCH:
             uncommitted = LeaderEpoch(old.leader_epoch + 1)
         is_deposed = target.leader is None and (self.deposes or was.is_deposed)
-        target.evidence = ElectionEvidence(last_known_elr, since, uncommitted, is_deposed, is_unvouched)
+        target.evidence = ElectionEvidence(last_known_elr, since, uncommitted, is_deposed, is_unvouched, complete)
+
+    def _complete_leader_epoch(self) -> LeaderEpoch:
+        old = self.partition
+        if self.comparison is None:
+            return old.evidence.complete_leader_epoch
+        last = old.last_known_leader
+        return (
+            old.last_led_epoch
+            if last in self.comparison.isr and last in old.eligible_leader_replicas
+            else NO_LEADER_EPOCH
+        )
 
     def _set_elr(self, target: _Target) -> None:
         if self.live.node_count(target.isr) >= self._min_insync_replicas(target):

@@ -5,7 +5,8 @@
     it has, and the follower's are committed too      the conflict stands, until an unclean election chooses a side
     it has, and nothing says that those are           the follower may truncate them
 
-A conflict that stands deposes nobody again.
+A conflict that stands deposes nobody again. The records of a replica that was not compared count as committed if no
+replica was presumed whole, or if they disprove that presumption: the replica in question had appended them as leader.
 """
 
 from __future__ import annotations
@@ -60,13 +61,21 @@ def _change(
     is_committed = not diverges or entry.log.high_watermark > entry.diverging_offset
     is_replaced = diverges and entry.leader_high_watermark > entry.diverging_offset
     conflicting = (*partition.conflicting_replicas, sender)
-    change = PartitionChange(partition, live, config, version)
+    is_late = sender in partition.uncompared_replicas
+    disproves = is_late and diverges and _lacked_epoch(entry) == partition.evidence.complete_leader_epoch
+    change = PartitionChange(partition, live, config, version, unvouches=disproves)
     if not is_replaced and live.can_depose(partition):
         change.isr, change.deposes = (), True
         change.conflicting_replicas = conflicting if is_committed else None
-    elif is_committed or (partition.evidence.is_unvouched and sender in partition.uncompared_replicas):
+    elif is_committed or disproves or (is_late and partition.evidence.is_unvouched):
         change.conflicting_replicas = conflicting
         change.lost = frozenset((sender,))  # it does not follow, so the high watermark must not wait for it
     else:
         change.uncompared_replicas = tuple(each for each in partition.uncompared_replicas if each != sender)
     return change
+
+
+def _lacked_epoch(entry: command_pb2.ConflictingReplica) -> int | None:
+    """The leader epoch of the follower's last record, which the leader lacks."""
+    epochs = zip(entry.log.epochs, entry.log.epoch_start_offsets, strict=False)
+    return max((epoch for epoch, start_offset in epochs if start_offset < entry.log.log_end_offset), default=None)

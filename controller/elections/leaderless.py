@@ -1,7 +1,8 @@
 """Decides for one partition without a leader: elect the best log now, or wait, and for whom (rule 37, KIP-966).
 
-A replica is *presumed whole* if it is in the ELR, and no high watermark shows that it lacks records. While some replica
-has not answered, the best log among the others is elected
+A replica is *presumed whole* if it is in the ELR, and nothing shows that it lacks records: neither a high watermark,
+nor a record that it has appended as leader. While some replica has not answered, the best log among the others is
+elected
 
     if one of them is presumed whole     after `grace_ms`, because a restarted broker cannot see every loss
     else, if a missing one is in the ELR never, unless somebody asks for an unclean election
@@ -105,6 +106,9 @@ class Leaderless:
         }
         committed = max(min(log.high_watermark, agreed[replica]) for replica, log in logs.items())
         whole = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
+        last = partition.last_known_leader
+        if last in whole and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:
+            whole.remove(last)
         if not whole and not partition.evidence.is_deposed:
             wait = self._wait_for_holders()
             if wait.reason is Reason.BETTER_LOG_AWAY or (self.may_be_unclean and self._awaited()):

@@ -95,7 +95,15 @@ SOME = st.lists(st.integers(0, 2**31 - 1).map(BrokerId), max_size=4).map(tuple)
         unclean_leader_epoch=st.integers(-1, 3),
         uncompared_replicas=SOME,
         conflicting_replicas=SOME,
-        evidence=st.builds(ElectionEvidence, SOME, st.integers(0, 3), st.integers(-1, 3), st.booleans(), st.booleans()),
+        evidence=st.builds(
+            ElectionEvidence,
+            SOME,
+            st.integers(0, 3),
+            st.integers(-1, 3),
+            st.booleans(),
+            st.booleans(),
+            st.integers(-1, 3),
+        ),
         last_known_leader=st.none() | st.integers(0, 100).map(BrokerId),
         empty_replicas=SOME,
     )

@@ -378,6 +378,35 @@ def test_rule_37_a_late_longer_log_wins_while_the_leader_has_committed_nothing(
     assert not any(map(scene.must_keep, (1, *short)))
 
 
+def test_rule_37_a_last_leader_that_lacks_its_own_records_is_not_presumed_whole() -> None:
+    scene = Scene().stop(3, 2, 1)
+    scene.start({1: log_of(5), 3: log_of(7)})
+    scene.wait(10 * TIMEOUT_MS)
+    assert scene.state == (None, [])
+    assert "Start broker 2" in scene.status
+
+
+@pytest.mark.parametrize("minimum", ["1", "2"])
+def test_rule_37_a_late_replica_does_not_yield_records_that_the_leader_has_appended_and_lost(minimum: str) -> None:
+    """No high watermark shows that they are committed. But broker 1 must be an old copy, so they may be."""
+    scene = Scene(min_insync_replicas=minimum).stop(3, 2, 1)
+    scene.start({1: log_of(5), 3: log_of(5)})
+    scene.wait(GRACE_MS)
+    assert scene.state == (1, [1, 3])
+    scene.start({2: log_of(9)})
+    scene.refuse(2, log_of(9), 5, leader_hw=7)
+    assert (scene.state, scene.cluster.partition("a").conflicting_replicas) == ((1, [1, 3]), (2,))
+
+
+def test_a_late_replica_yields_records_of_a_leader_before_the_last_one() -> None:
+    scene = Scene().stop(1, 2, 3)
+    scene.start({2: log_of(5), 3: log_of(5)})
+    scene.wait(GRACE_MS)
+    scene.start({1: log_of(9)})
+    scene.refuse(1, log_of(9), 5, leader_hw=7)
+    assert (scene.state, scene.must_keep(1)) == ((2, [2, 3]), False)
+
+
 def test_a_lower_minimum_ends_the_certainty_that_nothing_was_committed() -> None:
     scene, epoch = led_by_short_logs(2)
     scene.cluster.configure("a", min_insync_replicas="1")
