@@ -96,6 +96,7 @@ class Ledger:
     owned: list[Owned] = field(default_factory=list)
     incarnations: dict[str, int] = field(default_factory=dict)  # how often each topic name was reused
     unclean: dict[Place, float] = field(default_factory=dict)  # when an unclean election was requested
+    chosen: dict[Place, int] = field(default_factory=dict)  # the leader that the operator has named to end a conflict
     transactions: list[Transaction] = field(default_factory=list)
 
     def sent(

@@ -60,6 +60,8 @@ class PartitionRecords:
         self.at: dict[int, Record] = {}
         self.is_forked = False
         """True if two leaders have committed different records at one offset."""
+        self.yielded: set[Record] = set()
+        """Committed records that a late replica has set aside, because nothing told them from uncommitted ones."""
         self.aborted: set[Record] = set()
         self.undecided: dict[int, list[Record]] = {}  # by producer id
         self.ends: dict[Record, list[Record]] = {}

@@ -95,6 +95,7 @@ class Operator:
 
     def _elect(self, place: Place, leader: int) -> None:
         self._world.ledger.unclean[place] = self._world.loop.time()
+        self._world.ledger.chosen[place] = leader
         wanted = [TopicPartition(*place)]
         what = f"unclean {wanted[0]} leader={leader}"
         operate(self._world, what, lambda admin: admin.elect_leaders(wanted, unclean=True, leader=leader))

@@ -22,7 +22,7 @@ from klamm.broker.replication.rules.leader import LeaderState
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError, KafkaTimeoutError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
-from simulator.ledger import Send
+from simulator.ledger import Place, Send
 from simulator.oracles.access_oracle import AccessOracle
 from simulator.oracles.breach import Breach, Findings, Rule
 from simulator.oracles.commit_oracle import CommitOracle
@@ -599,7 +599,8 @@ class Oracles:
             asked = place in self.world.ledger.unclean or image.topic_config(name).unclean_leader_election_enable
             if not asked:
                 self.findings.report(3, f"an unclean election of {name}-{new.partition} that nobody asked for: {new}")
-            eligible = () if old is None else (*old.isr, *old.eligible_leader_replicas)
+            is_chosen = self.world.ledger.chosen.get(Place(*place)) == new.leader  # even in place of a leader
+            eligible = () if old is None or is_chosen else (*old.isr, *old.eligible_leader_replicas)
             if fit := [member for member in eligible if member in new.replicas and image.is_active(member)]:
                 self.findings.report(
                     3, f"an unclean election of {name}-{new.partition}, though broker {fit[0]} had it all: {new}"

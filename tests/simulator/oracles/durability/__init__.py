@@ -15,8 +15,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from klamm.broker.log.epoch_recovery import EpochRun
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.recovery import _Loader
+from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
+from klamm.broker.replication.rules.follower import SetAsideFirst
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.raft.contract import DataFolderError
 from klamm.controller.raft.journal import Journal
@@ -55,9 +59,12 @@ class DurabilityOracle:
         self._before: dict[tuple[TopicIdPartition, int, int], Batch | None] = {}  # by base offset and leader epoch
         self._retained: set[str] = set()  # topics in which retention may have been due
         self._lost: set[TopicIdPartition] = set()
+        self._presumed_whole: set[TopicIdPartition] = set()  # a short leader was, and nothing has disproved it
         hooks.around(LeaderReplica, "_high_watermark_advanced", self._advanced)
         hooks.after(LeaderReplica, "advance_log_start_to", self._records_deleted)
         hooks.after(PartitionLog, "append_as_leader", self._appended)
+        hooks.after(ReplicaGuard, "was_set_aside", self._set_aside)
+        hooks.around(_Loader, "_restamp", self._restamp)
         hooks.after(Journal, "__init__", self._journal_opened)
 
     def step(self, *, is_thorough: bool) -> None:
@@ -91,7 +98,11 @@ class DurabilityOracle:
         return damaged is not None and where == damaged.name and isinstance(error, DataFolderError)
 
     def _waits_rightly(self, state: PartitionImage) -> bool:
-        return self._copies.of(state.topic_id_partition).is_forked or state.topic_id_partition in self._lost
+        key = state.topic_id_partition
+        may_be_forked = state.evidence.is_unvouched and not set(state.conflicting_replicas).isdisjoint(
+            state.uncompared_replicas
+        )
+        return self._copies.of(key).is_forked or may_be_forked or key in self._lost
 
     # --- what is committed -----------------------------------------------------------------------------------
 
@@ -141,6 +152,16 @@ class DurabilityOracle:
             if name in (None, known_as):
                 self._oracles.decay.add((node.broker_id, key))
                 self._oracles.compactions.forget(node.broker_id, key)
+
+    def _restamp(self, restamp: Callable[..., None], loader: _Loader, run: EpochRun) -> None:
+        """An old epoch checkpoint that lacks only the epoch of the last batch leaves the same bytes as a flipped bit in
+        that batch. The broker must take it for the latter, so the batch is damaged from now on."""
+        node, place = self._world.brokers[current_node_id()], loader._place
+        name, key = str(place.topic_partition), TopicIdPartition(place.topic_id, place.topic_partition.partition)
+        if run is loader._runs[-1] and run.end_offset == loader._end_offset and self._damage.has_hit(node, name):
+            self._damaged(node, name)
+            self._last_copies.excuse(key, range(run.base_offset, run.end_offset))
+        restamp(loader, run)
 
     def loaded(self, node: BrokerNode, key: TopicIdPartition, log: PartitionLog) -> bool:
         """A broker has opened a log. If it is damaged, this makes its history fit what is left, and returns True."""
@@ -205,6 +226,8 @@ class DurabilityOracle:
         """The controllers have committed a new state of a partition."""
         oracles, key = self._oracles, new.topic_id_partition
         self._damage.image = image
+        if new.evidence.is_unvouched:
+            self._presumed_whole.discard(key)
         if old is not None and new.leader is not None and new.leader_epoch != old.leader_epoch:
             if new.unclean_leader_epoch > old.unclean_leader_epoch or (new.recovering and not old.recovering):
                 self._unclean_epochs[key] = new.leader_epoch
@@ -247,6 +270,19 @@ class DurabilityOracle:
         self._served.excuse(key)
         oracles.commits.give_up(key, oracles.now_s)
         oracles.unclean_elections[key] = oracles.now_s
+        if new.uncompared_replicas and not new.evidence.is_unvouched:
+            self._presumed_whole.add(key)
+
+    def _set_aside(self, _: None, guard: ReplicaGuard, wanted: SetAsideFirst) -> None:
+        """The one exception to rule 37. If a leader was presumed whole, the records of a late replica above its stored
+        high watermark are on its disk just as those that were never committed. They must be kept, but not served."""
+        broker_id, log = current_node_id(), guard.replica.log
+        key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
+        if key in self._presumed_whole and not wanted.is_overruled:
+            known, begin = self._copies.of(key), max(wanted.first_offset, guard.replica.high_watermark)
+            known.yielded.update(
+                each for each in known.committed if each.offset >= begin and self._has(broker_id, key, each)
+            )
 
     def _is_in_touch(self, broker_id: BrokerId, image: MetadataImage) -> bool:
         node, network = self._world.brokers[broker_id], self._world.network

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from harness.fake_file_system import FakeFileSystem
 from klamm.cluster.image import PartitionImage
+from klamm.proto.identifiers import TopicIdPartition
 from simulator.damage.copies import Record, partition_named_by
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.sight import current_node_id
@@ -30,6 +31,7 @@ class LastCopyOracle:
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles, self._copies = oracles, oracles.world.damage.copies
         self._suspects: list[tuple[str, PartitionImage, list[Record]]] = []
+        self._excused: set[tuple[TopicIdPartition, int]] = set()
         for name in ("remove", "remove_tree", "replace"):
             hooks.around(FakeFileSystem, name, self._by_path)
         hooks.around(FakeFileSystem, "truncate", self._truncate)
@@ -39,10 +41,16 @@ class LastCopyOracle:
     def has_suspects(self) -> bool:
         return bool(self._suspects)
 
+    def excuse(self, partition: TopicIdPartition, offsets: range) -> None:
+        """Until the next `judge`, changes of these records are the effect of damage."""
+        self._excused.update((partition, offset) for offset in offsets)
+
     def judge(self) -> None:
         """Reports last copies that were destroyed, unless retention or compaction had the right to."""
         suspects, self._suspects = self._suspects, []
-        for what, state, records in suspects:
+        excused, self._excused = self._excused, set()
+        for what, state, gone in suspects:
+            records = [each for each in gone if (state.topic_id_partition, each.offset) not in excused]
             known = self._copies.of(state.topic_id_partition)
             if needed := [each for each in records if each in known.committed and known.is_needed(each)]:
                 self._oracles.findings.report(45, f"{what}, and with it the last whole copy of {min(needed)}")

@@ -78,7 +78,8 @@ class Wholeness:
         held = self._damage.held(node, str(replica), state)
         for record in known.committed:
             is_within = end_offset is None or record.offset < end_offset
-            if is_within and record not in held and known.is_needed(record, held):
+            has_yielded = known.is_forked and record in known.yielded
+            if is_within and record not in held and not has_yielded and known.is_needed(record, held):
                 return f"lacks {record}"
         return None
 

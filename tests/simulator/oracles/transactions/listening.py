@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.producer_snapshots import ProducerSnapshots
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from klamm.proto.records.codec import read_batch
@@ -41,6 +42,10 @@ class TransactionEars:
         self._newest: dict[TopicPartition, int] = {}  # the highest leader epoch that has written decisions or markers
         hooks.around(PartitionLog, "append_as_leader", self._append)
         hooks.around(PartitionLog, "append_marker", self._mark)
+        hooks.after(ProducerSnapshots, "load_latest", self._snapshot_loaded)
+
+    def _snapshot_loaded(self, states: Any, snapshots: ProducerSnapshots, *_: int) -> None:
+        self._logs.snapshots_loaded[snapshots] = states.end_offset
 
     def _append(self, append: Callable[..., Any], log: PartitionLog, batch: Any, **named: Any) -> Any:
         header: RecordBatchHeader = named.get("header") or parse_header(batch)

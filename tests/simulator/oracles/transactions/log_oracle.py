@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.producer_snapshots import ProducerSnapshots
 from klamm.proto.records.batch import RecordBatchHeader, batches
 from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 from simulator.oracles.breach import Report
@@ -56,6 +57,7 @@ class TransactionLogOracle:
 
     def __init__(self, report: Report, read: ReadBatches = batches_of) -> None:
         self.read = read
+        self.snapshots_loaded: dict[ProducerSnapshots, int] = {}  # the offset from which a log has rebuilt its state
         self._report = report
         self._known: dict[PartitionLog, _Known] = {}
         self._stable: dict[tuple[PartitionLog, int], int] = {}
@@ -116,7 +118,9 @@ class TransactionLogOracle:
         view, start = self.view(log), int(log.log_start_offset)
         assert view is not None
         expected = view.last_stable_offset(high_watermark, start)
-        if last_stable_offset > expected or (last_stable_offset < expected and self._known[log].is_whole):
+        # A snapshot has only the open transactions, as in Kafka. The outcome of the others cannot change any more.
+        highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log._snapshots, 0))
+        if last_stable_offset > highest or (last_stable_offset < expected and self._known[log].is_whole):
             self._report(
                 "T17",
                 f"{where}: the last stable offset is {last_stable_offset}, and should be {expected}: the high "

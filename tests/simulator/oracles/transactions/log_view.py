@@ -51,10 +51,14 @@ class LogView:
         elif header.is_transactional and not header.is_control and producer_id not in self.open:
             self.open[producer_id] = Open(header.producer_epoch, header.base_offset)
 
-    def last_stable_offset(self, high_watermark: int, log_start_offset: int) -> int:
-        """Rule L1 of Kafka: nothing at or past an undecided record. The high watermark must not have fallen since."""
+    def last_stable_offset(self, high_watermark: int, log_start_offset: int, decided_below: int = 0) -> int:
+        """Rule L1 of Kafka: nothing at or past an undecided record. The high watermark must not have fallen since.
+
+        Markers below `decided_below` count even if the high watermark has not passed them.
+        """
         self._ended = [each for each in self._ended if each[1] >= high_watermark]
-        firsts = [first for first, _ in self._ended] + [each.first_offset for each in self.open.values()]
+        firsts = [first for first, marker in self._ended if marker >= decided_below]
+        firsts += [each.first_offset for each in self.open.values()]
         return max(min([high_watermark, *firsts]), log_start_offset)
 
 
