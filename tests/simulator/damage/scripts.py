@@ -88,7 +88,8 @@ def _absence(random: Random) -> list[Step]:
 
 
 def _followers(random: Random) -> list[Step]:
-    return [(0, "cut_followers_off"), (random.choice((800, 2_000, 3_500)), "mend")]
+    """Now and then for so long that the leader must give way (rule 38)."""
+    return [(0, "cut_followers_off"), (random.choice((800, 800, 2_000, 2_000, 3_500, 3_500, 15_000)), "mend")]
 
 
 def _quorum(random: Random) -> list[Step]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.membership.peer_watch import PeerWatch
 from klamm.controller.elections.leaderless import Leaderless
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from simulator.mutants.mutant import Mutant, rewrite
@@ -42,5 +43,21 @@ MUTANTS: Final = (
         (33, 0),
         (rewrite(UncleanRecovery, "heartbeat", ("in heartbeat.leaderless_logs", "in ()")),),
         prefer=("kills",),
+    ),
+    Mutant(
+        "unreachable_leader_stays",
+        "Followers do not say that they cannot reach their leader.",
+        "Rule 38: the partition takes no writes, though the followers could go on without it.",
+        (38,),
+        (rewrite(PeerWatch, "fill", ("in self._answered.items()", "in ()")),),
+        damage=("followers",),
+    ),
+    Mutant(
+        "unreachable_leader_elected_again",
+        "A leader that was deposed because its followers cannot reach it takes part in the election like any replica.",
+        "Rule 38: its log is the longest, by records that it could not commit, so it wins.",
+        (38,),
+        (rewrite(Leaderless, "_gives_way", ("successor in self.successors and", "False and")),),
+        damage=("followers",),
     ),
 )

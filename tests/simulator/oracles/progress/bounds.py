@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.coordination import loader
-from klamm.broker.membership import client, metadata_follower
+from klamm.broker.membership import client, cut_off, metadata_follower, peer_watch
 from klamm.broker.replication.rules import leader
 from klamm.broker.replication.streams import command_sender, follower_session
 from klamm.broker.transactions import marker_sender, transaction
@@ -19,7 +19,7 @@ from klamm.controller.config import ControllerConfig
 from klamm.controller.elections import leaderless, unclean_recovery
 from klamm.controller.raft import transport
 from simulator import kafka_clients, transactional_clients, workload
-from simulator.machine import grpc_channel
+from simulator.machine import grpc_channel, network
 from simulator.worlds.cluster import ClusterWorld
 
 ELECTION_ROUNDS: Final = 6
@@ -77,6 +77,12 @@ class Bounds:
         self.comparison_s = trip_s + (session_driver.TICK_MS_MAX + unclean_recovery.RETRY_MS) / 1000 + 3 * command_s
         self.recovery_grace_s = leaderless.GRACES_WHILE_STARTING * controller.recovery_grace_ms / 1000
         self.recovery_timeout_s = max(self.recovery_grace_s, controller.recovery_timeout_ms / 1000)
+        # The stream breaks, the followers look often enough, their probes time out (perhaps after earlier ones), and
+        # heartbeats tell of it. The controller deposes the leader at its next look, and compares the logs.
+        looks_s = (peer_watch.LOOKS_BEFORE_PROBING + 1) * peer_watch.LOOK_S
+        noticed_s = network.KEEPALIVE_S + looks_s + 2 * cut_off.RESPONSE_S_MAX + broker.heartbeat_interval_ms / 1000
+        self.give_way_s = noticed_s + unclean_recovery.QUIET_MS / 1000 + proposal_s + self.comparison_s
+        self.depose_again_s = unclean_recovery.DEPOSE_AGAIN_MS / 1000
         # A follower that was refused tries again, finds where its log diverges, fetches, and reports its position.
         self.replication_s = follower_session._BACKOFF_MS_MAX / 1000 + 4 * trip_s
         # There is one ISR change at a time, so another may come first. Each may wait for a tick.

@@ -1,4 +1,4 @@
-"""Progress of brokers and partitions (rule 33): fencing, elections, the ISR, and the high watermark."""
+"""Progress of brokers and partitions (rule 33): fencing, elections, the ISR, and the high watermark; and rule 38."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ class PartitionProgress:
     def __init__(self, world: ClusterWorld, health: Health, controllers: ControllerProgress, bounds: Bounds) -> None:
         self._world, self._health, self._controllers, self._bounds = world, health, controllers, bounds
         self.writable: Mapping[TopicIdPartition, Writable] = {}
+        self._first_cut_s: dict[TopicIdPartition, float] = {}  # when a leader was first cut off from its followers
 
     def ready_s(self, partitions: Iterable[TopicIdPartition]) -> float:
         """Since when all these partitions must commit without delay, and their brokers reach each other."""
@@ -58,6 +59,9 @@ class PartitionProgress:
         writable: dict[TopicIdPartition, Writable] = {}
         for topic, state in image.partitions():
             key, name = state.topic_id_partition, f"{topic.name}-{state.partition}"
+            if self._world.network._cut:
+                minimum = image.topic_config(topic.name).effective_min_insync_replicas(state.replication_factor)
+                yield from self._gives_way(name, state, minimum)
             replica = None if state.leader is None else leaders.get((state.leader, key))
             if replica is None or replica.leader is None or replica.leader.leader_epoch != state.leader_epoch:
                 yield self._election(name, state, image)
@@ -115,6 +119,25 @@ class PartitionProgress:
         servers = (node.server for node in self._world.controllers.values() if node.server is not None)
         vacancies = (server._recovery._vacancies.get(key) for server in servers)
         return any(each and each.wait and each.wait.limit_ms is None for each in vacancies)
+
+    def _gives_way(self, name: str, state: PartitionImage, min_insync_replicas: int) -> Iterator[Wait]:
+        """A leader that none of its followers reaches, though they could commit without it."""
+        leader = state.last_known_leader if state.leader is None else state.leader
+        followers = [each for each in state.replicas if each != leader]
+        if (
+            leader is None
+            or len(followers) < max(min_insync_replicas, 2)
+            or set(followers).isdisjoint(state.last_holders)
+        ):
+            return
+        host, others = self._world.brokers[leader].host, [self._world.brokers[each].host for each in followers]
+        if not all(self._health.is_silent(host, other) for other in others):
+            return
+        cut_s = self._health.unchanged_since_s(host, *others)
+        is_first = self._first_cut_s.setdefault(state.topic_id_partition, cut_s) == cut_s
+        bound_s = self._bounds.give_way_s + (0 if is_first else self._bounds.depose_again_s)
+        ready_s = max(cut_s, self._served_s(leader), self._served_s(*followers))
+        yield Wait(38, f"broker {leader} is cut off from its followers, and keeps {name}", bound_s, ready_s)
 
     def _shrinks(self, name: str, state: PartitionImage, leader: LeaderState) -> Iterator[Wait]:
         for broker_id, follower in leader.followers.items():
