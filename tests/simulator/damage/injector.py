@@ -151,7 +151,11 @@ class Injector:
         return set().union(*(self.held(self._world.brokers[each], name, state) for each in others))
 
     def _spares_last_copies(self, node: BrokerNode, changes: Changes) -> bool:
-        """Records that are not committed count too: a leader may know of this copy, and commit them in a moment."""
+        """Records that are not committed count too: a leader may know of this copy, and commit them in a moment.
+
+        So do records that compaction may remove, unless it has removed them from a whole replica: no broker can know
+        what they were.
+        """
         after = {path: content for path, content in (node.disk.contents() | dict(changes)).items() if content}
         names = {partition_named_by(path) for path in changes if is_segment(path)}
         for topic, state in self.image.partitions():
@@ -160,9 +164,16 @@ class Injector:
                 continue
             left = self.copies.in_files(key, (after[path] for path in segments_of(after, name)))
             left |= self._elsewhere(node, name, state)
-            if any(self.copies.of(key).is_needed(record, left) for record in self.held(node, name, state) - left):
-                return False
+            known, whole_to = self.copies.of(key), self._whole_elsewhere_to(node, name, state)
+            for record in self.held(node, name, state) - left:
+                if known.is_needed(record, left) or record.offset >= max(whole_to, known.deleted_below):
+                    return False
         return True
+
+    def _whole_elsewhere_to(self, node: BrokerNode, name: str, state: PartitionImage) -> int:
+        others = (self._world.brokers[each] for each in state.replicas if each not in state.removing_replicas)
+        whole = (each for each in others if each is not node and not self.has_hit(each, name))
+        return max((record.offset for each in whole for record in self.held(each, name, state)), default=0)
 
     def _spares_majority(self, node: ControllerNode) -> bool:
         """The others must have all that this one has promised to keep: Raft does not survive more."""
