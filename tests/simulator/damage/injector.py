@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatch
+from itertools import pairwise
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.log.errors import LogDirectoryError
@@ -153,27 +155,25 @@ class Injector:
     def _spares_last_copies(self, node: BrokerNode, changes: Changes) -> bool:
         """Records that are not committed count too: a leader may know of this copy, and commit them in a moment.
 
-        So do records that compaction may remove, unless it has removed them from a whole replica: no broker can know
-        what they were.
+        Another replica must also reach the end of a compacted segment: after the damage, no broker could know that
+        its last offsets held nothing of value.
         """
-        after = {path: content for path, content in (node.disk.contents() | dict(changes)).items() if content}
+        before = node.disk.contents()
+        after = {path: content for path, content in (before | dict(changes)).items() if content}
         names = {partition_named_by(path) for path in changes if is_segment(path)}
         for topic, state in self.image.partitions():
             name, key = f"{topic.name}-{state.partition}", state.topic_id_partition
             if name not in names:
                 continue
-            left = self.copies.in_files(key, (after[path] for path in segments_of(after, name)))
-            left |= self._elsewhere(node, name, state)
-            known, whole_to = self.copies.of(key), self._whole_elsewhere_to(node, name, state)
-            for record in self.held(node, name, state) - left:
-                if known.is_needed(record, left) or record.offset >= max(whole_to, known.deleted_below):
+            known, elsewhere = self.copies.of(key), self._elsewhere(node, name, state)
+            left = elsewhere | self.copies.in_files(key, (after[path] for path in segments_of(after, name)))
+            if any(known.is_needed(record, left) for record in self.held(node, name, state) - left):
+                return False
+            reached = max([known.deleted_below, *(record.offset + 1 for record in elsewhere)])
+            for path, following in pairwise(segments_of(before, name)) if known.is_compacted else ():
+                if after.get(path, b"") != before[path] and int(PurePath(following).stem) > reached:
                     return False
         return True
-
-    def _whole_elsewhere_to(self, node: BrokerNode, name: str, state: PartitionImage) -> int:
-        others = (self._world.brokers[each] for each in state.replicas if each not in state.removing_replicas)
-        whole = (each for each in others if each is not node and not self.has_hit(each, name))
-        return max((record.offset for each in whole for record in self.held(each, name, state)), default=0)
 
     def _spares_majority(self, node: ControllerNode) -> bool:
         """The others must have all that this one has promised to keep: Raft does not survive more."""
