@@ -8,50 +8,14 @@ from __future__ import annotations
 
 import argparse
 import multiprocessing
-import shutil
 import sys
-import tempfile
-import traceback
 from concurrent.futures import ProcessPoolExecutor, as_completed
-from pathlib import Path
 from random import SystemRandom
-from typing import Final, NamedTuple
+from typing import Final
 
-from damage.rounds import Rounds, new_cluster
+from damage.rounds import run_cluster
 
 ROUNDS_PER_CLUSTER: Final = 5
-
-
-class Outcome(NamedTuple):
-    seed: int
-    rounds_passed: int
-    records: int
-    failure: str
-
-
-def run_cluster(seed: int, round_count: int) -> Outcome:
-    """Runs rounds until one fails."""
-    folder = Path(tempfile.mkdtemp(prefix=f"klamm-damage-{seed}-"))
-    steps: list[str] = []
-    passed = 0
-    cluster = new_cluster(folder)
-    try:
-        cluster.start()
-        rounds = Rounds(cluster, folder, seed, steps.append)
-        while passed < round_count:
-            steps.append(f"round {passed + 1}")
-            rounds.run_one()
-            passed += 1
-    except Exception as error:  # noqa: BLE001  # the other clusters go on
-        status = [f"status: {problem}" for problem in cluster.describe().problems]
-        reason = str(error) if isinstance(error, AssertionError) else traceback.format_exc()
-        failure = "\n  ".join((f"seed {seed} failed: {reason}", *steps, *status, f"files and logs are in {folder}"))
-        (folder / "failure.txt").write_text(failure, encoding="utf-8")
-        return Outcome(seed, passed, 0, failure)
-    finally:
-        cluster.close()
-    shutil.rmtree(folder)
-    return Outcome(seed, passed, rounds.workload.record_count, "")
 
 
 def main() -> int:
