@@ -79,6 +79,7 @@ IN_CI: Final = {
     "make simulate SEEDS=1000": r"make simulate SEEDS=\d+",
     "make mutants": r"make mutants NAMES=\w+",
     "make chaos MINUTES=10": r"make chaos MINUTES=[\d.]+",
+    "make damage ROUNDS=300": r"make damage ROUNDS=\d+",
     "make soak MINUTES=10": r"make soak MINUTES=[\d.]+",
 }
 """The commands that run tests themselves, or need root, each with its line in `.ci/run`. That script starts from a new
