@@ -153,6 +153,7 @@ def lose_files(world: ClusterWorld, random: Random) -> None:
 
 def take_copies(world: ClusterWorld, _: Random) -> None:
     world.damage.copied_at_offset = world.damage.image.end_offset
+    world.damage.controller_when_copied = world.damage.controller
     for node in (*world.controllers.values(), *world.brokers.values()):
         world.damage.take_copy(node)
 

@@ -43,6 +43,7 @@ class Injector:
         """The controller with a damaged folder, until the operator has seen it whole again."""
         self.controller_process: Process | None = None  # the last one before the damage: it has not read it
         self.old_copies: dict[str, Files] = {}  # by the name of the node
+        self.controller_when_copied: ControllerNode | None = None  # its old copy may be damaged too
         self.journals: dict[int, Journal] = {}  # the last one that each controller has opened
         self.copied_at_offset = 0  # of the metadata, when the old copies were taken
         self.is_quorum_lost = False

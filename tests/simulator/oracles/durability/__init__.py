@@ -94,7 +94,7 @@ class DurabilityOracle:
         tell whose folder it has."""
         if is_told_to_delete_name(error):
             return any(node.name == where and self._damage.has_hit(node) for node in self._world.brokers.values())
-        damaged = self._damage.controller
+        damaged = self._damage.controller_when_copied if self._damage.is_quorum_lost else self._damage.controller
         return damaged is not None and where == damaged.name and isinstance(error, DataFolderError)
 
     def _waits_rightly(self, state: PartitionImage) -> bool:
