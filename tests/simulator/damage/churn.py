@@ -12,6 +12,7 @@ from klamm.client import AsyncProducer
 from klamm.proto.errors import KafkaError
 from simulator.kafka_clients import random_of
 from simulator.ledger import Ledger, Place, Send
+from simulator.transactional_clients import TIMEOUTS_MS
 from simulator.worlds.cluster import ClusterWorld
 
 _TOPIC: Final = "compacted"
@@ -23,7 +24,13 @@ async def churn(world: ClusterWorld, name: str) -> None:
     """Takes about four seconds."""
     servers = world.bootstrap_servers
     plain = AsyncProducer(bootstrap_servers=servers, linger_ms=1)
-    transactional = AsyncProducer(bootstrap_servers=servers, linger_ms=1, transactional_id=name, max_block_ms=5_000)
+    transactional = AsyncProducer(
+        bootstrap_servers=servers,
+        linger_ms=1,
+        transactional_id=name,
+        max_block_ms=5_000,
+        transaction_timeout_ms=max(TIMEOUTS_MS),
+    )
     await plain.start()
     await transactional.start()
     ending = asyncio.ensure_future(_transact(world, name, transactional))

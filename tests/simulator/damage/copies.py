@@ -142,6 +142,18 @@ class PartitionRecords:
             found = self._scans[content] = self._scan(content)
         return found
 
+    def accounted_for(self, files: Mapping[str, bytes], name: str) -> set[int]:
+        """The committed offsets for which a broker's segments have a whole batch, or show a gap of compaction."""
+        offsets: set[int] = set()
+        for path in segments_of(files, name):
+            scan, after = self.scan(files[path]), int(path[-24:-4])
+            for header, batch in scan.batches:
+                if all(each in self.committed for each in self.records_in(batch)):
+                    first = header.base_offset if header.base_offset in scan.garbage_before else after
+                    offsets.update(range(first, min(header.next_offset, max(self.at, default=-1) + 1)))
+                after = header.next_offset
+        return offsets
+
     def _scan(self, content: bytes) -> Scan:
         batches: list[tuple[RecordBatchHeader, bytes]] = []
         records: list[Record] = []

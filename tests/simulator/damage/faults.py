@@ -10,15 +10,13 @@ from typing import Any, Final
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches
 from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
-from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.damage.injector import CONTROLLER_FOLDER, SECTOR_BYTES
 from simulator.damage.lost_quorum import lose_quorum, recover, start_old_controllers
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
 
 _TRIES: Final = 5
 """A fault tries this many places to find one where the premise allows damage."""
 _DAY_MS: Final = 86_400_000
-_SECTOR_BYTES: Final = 512
-"""No disk loses less at a time, so a broker does not try to read a part of a sector that has failed."""
 
 
 # --- stopping and starting -----------------------------------------------------------------------------------
@@ -107,7 +105,7 @@ def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, r
         return damage.flip_bit(node, path, min(position, len(content) - 1) * 8 + random.randrange(8))
     if way == "shorten":
         return damage.shorten(node, path, position if random.random() < 0.8 else 0)
-    return damage.fail_sector(node, path, position - position % _SECTOR_BYTES, _SECTOR_BYTES * random.choice((1, 1, 2)))
+    return damage.fail_sector(node, path, position - position % SECTOR_BYTES, SECTOR_BYTES * random.choice((1, 1, 2)))
 
 
 def _batch_positions(content: bytes) -> list[int]:

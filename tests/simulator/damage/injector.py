@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatch
-from itertools import pairwise
-from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.log.errors import LogDirectoryError
@@ -25,6 +23,8 @@ if TYPE_CHECKING:
 
 CONTROLLER_FOLDER: Final = "/simulated/controller"
 NAME_FILE: Final = f"{BROKER_FOLDER}/meta.properties"
+SECTOR_BYTES: Final = 512
+"""No disk loses less at a time, so a broker does not try to read a part of a sector that has failed."""
 _UNREADABLE: Final = b"\xee"
 
 Files = Mapping[str, bytes]
@@ -85,13 +85,20 @@ class Injector:
         return self._replace(node, path, {}, "lose")
 
     def fail_sector(self, node: DiskNode, path: str, begin: int, size: int = 512) -> bool:
-        """Reading these bytes gives EIO until they are written again."""
-        content = node.disk.contents()[path]
-        end = min(begin + size, len(content))
+        """Reading these bytes gives EIO until they are written again.
+
+        The sector into which a log appends only gets wrong bytes: no disk has a sector that can be read in part.
+        """
+        contents = node.disk.contents()
+        content = contents[path]
+        end = unreadable_to = min(begin + size, len(content))
+        if is_segment(path) and path == segments_of(contents, str(partition_named_by(path)))[-1]:
+            unreadable_to -= end % SECTOR_BYTES
         garbled = content[:begin] + _UNREADABLE * (end - begin) + content[end:]
         if not self._change(node, path, {path: garbled}, f"fail_sector {begin} to {end} of {len(content)}"):
             return False
-        node.disk.fail_sector(path, begin, end)
+        if begin < unreadable_to:
+            node.disk.fail_sector(path, begin, unreadable_to)
         return True
 
     def take_copy(self, node: DiskNode) -> None:
@@ -150,14 +157,17 @@ class Injector:
         return self.copies.in_files(state.topic_id_partition, contents)
 
     def _elsewhere(self, node: BrokerNode, name: str, state: PartitionImage) -> set[Record]:
-        others = [each for each in state.replicas if each != node.broker_id and each not in state.removing_replicas]
-        return set().union(*(self.held(self._world.brokers[each], name, state) for each in others))
+        return set().union(*(self.held(each, name, state) for each in self._others(node, state)))
+
+    def _others(self, node: BrokerNode, state: PartitionImage) -> list[BrokerNode]:
+        others = (each for each in state.replicas if each != node.broker_id and each not in state.removing_replicas)
+        return [self._world.brokers[each] for each in others]
 
     def _spares_last_copies(self, node: BrokerNode, changes: Changes) -> bool:
         """Records that are not committed count too: a leader may know of this copy, and commit them in a moment.
 
-        Another replica must also reach the end of a compacted segment: after the damage, no broker could know that
-        its last offsets held nothing of value.
+        In a compacted log, some replica must also account for each offset, by its record or by a gap between whole
+        batches: after the damage, no broker could know that it held nothing of value.
         """
         before = node.disk.contents()
         after = {path: content for path, content in (before | dict(changes)).items() if content}
@@ -170,9 +180,11 @@ class Injector:
             left = elsewhere | self.copies.in_files(key, (after[path] for path in segments_of(after, name)))
             if any(known.is_needed(record, left) for record in self.held(node, name, state) - left):
                 return False
-            reached = max([known.deleted_below, *(record.offset + 1 for record in elsewhere)])
-            for path, following in pairwise(segments_of(before, name)) if known.is_compacted else ():
-                if after.get(path, b"") != before[path] and int(PurePath(following).stem) > reached:
+            if known.is_compacted:
+                lost = known.accounted_for(before, name) - known.accounted_for(after, name)
+                for other in self._others(node, state):
+                    lost -= known.accounted_for(other.disk.contents(), name)
+                if any(offset >= known.deleted_below for offset in lost):
                     return False
         return True
 

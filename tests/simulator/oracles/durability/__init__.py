@@ -258,6 +258,9 @@ class DurabilityOracle:
         Then it serves what it has, and the promise is only that the records are kept until they can come back."""
         oracles, key = self._oracles, new.topic_id_partition
         assert new.leader is not None
+        leader = self._world.brokers[new.leader]
+        if not leader.running or leader.epoch != image.brokers[new.leader].broker_epoch:
+            return  # the controllers do not know yet that its process has ended; the next one cannot use this epoch
         has_lost = new.leader in oracles.commits.distrusted or oracles.commits.lost_in(new.leader, key) >= 0
         if not has_lost and not self._served.is_excused(key):
             return  # no fault explains it: the commit oracle reports it

@@ -32,7 +32,11 @@ class Wholeness:
         if replica is None:
             return node.broker_id not in state.replicas
         is_busy = any(is_fault(each.kind) and f"{each.topic}-{each.partition}" == name for each in problems_of(node))
-        return not is_busy and self._flaw(node, replica, state, replica.log.log_end_offset) is None
+        known, files = self._damage.copies.of(state.topic_id_partition), node.disk.files
+        # Nobody repairs what lies below the log start, but the other oracles read whole files.
+        if is_busy or any(known.scan(bytes(files[path].data)).garbage_before for path in segments_of(files, name)):
+            return False
+        return self._flaw(node, replica, state, replica.log.log_end_offset) is None
 
     def what_is_missing(self, lost: Container[TopicIdPartition]) -> str | None:
         """The first thing that is not whole, in one sentence. Nothing is expected of the partitions in `lost`."""
