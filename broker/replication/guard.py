@@ -111,6 +111,7 @@ class ReplicaGuard:
         self._matched_epoch = NONE_ID
         self._unclean_epoch = NONE_ID
         self._must_keep = self._was_in_isr = False
+        self._stands = False  # the controllers have noted its conflict, perhaps under an earlier leader or process
         self._has_told = False
         self._set_aside = _NOTHING
 
@@ -145,7 +146,7 @@ class ReplicaGuard:
         is_new = image.leader_epoch != self._leader_epoch
         resumes = self.waits_for is not None and (is_new or (self._must_keep and not must_keep))
         self._leader_epoch, self._unclean_epoch = image.leader_epoch, image.unclean_leader_epoch
-        self._must_keep = must_keep
+        self._must_keep, self._stands = must_keep, broker_id in image.conflicting_replicas
         if is_new or resumes:
             self.has_matched = False
             self._end_objection()
@@ -155,7 +156,7 @@ class ReplicaGuard:
             self._settle()
         elif self.keeps is LogStart.UNEXPLAINED and self.replica.in_isr:
             self._tell()
-        elif isinstance(self.waits_for, StopFollowing) and broker_id in image.conflicting_replicas:
+        elif isinstance(self.waits_for, StopFollowing) and self._stands:
             self._report_stop(self.waits_for)
         return resumes
 
@@ -283,7 +284,7 @@ class ReplicaGuard:
         self.waits_for, self.leader_high_watermark = stop, response.high_watermark
         self.diverging_offset = None if stop.objection is Objection.LOG_START else stop.first_offset
         self._is_disputed = True
-        if stop.objection is not Objection.UNCOMPARED:  # that is only a question so far
+        if stop.objection is not Objection.UNCOMPARED or self._stands:  # otherwise it is only a question so far
             self._report_stop(stop)
         if stop.objection is Objection.LOG_START:
             replica.host.conflicts.watch(self)

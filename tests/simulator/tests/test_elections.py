@@ -8,8 +8,10 @@ from random import Random
 
 import pytest
 from klamm.cluster.image import PartitionImage
+from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.copies import BROKER_FOLDER
 from simulator.faults import image_of, mend
+from simulator.oracles.sight import problems_of
 from simulator.run import run_script
 from simulator.worlds.cluster import BrokerNode, ClusterWorld
 
@@ -86,6 +88,30 @@ def test_rule_37_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool)
 
     transcript = run_script(script, controller_settings=SETTINGS).transcript
     assert is_alone or "short_leader" not in transcript
+
+
+def test_rule_37_a_late_replica_shows_its_conflict_with_a_leader_that_was_rolled_back_also_after_a_restart() -> None:
+    """No stored high watermark says that the late replica's records are committed."""
+
+    async def script(world: ClusterWorld) -> None:
+        leader, late, short = (world.brokers[each] for each in state_of(world).replicas)
+        await grown(world, 1)
+        short.kill()
+        await asyncio.sleep(0.2)
+        world.damage.take_copy(leader)
+        await asyncio.sleep(0.5)
+        late.kill()
+        await world.until(lambda: len(state_of(world).isr) == 1, "the leader is alone")
+        await kill_brokers(world)
+        assert world.damage.restore(leader, BROKER_FOLDER)
+        await start(world, [leader.broker_id, short.broker_id])
+        await asyncio.sleep(GRACE_S + 2)
+        for _ in range(2):
+            await start(world, [late.broker_id])
+            assert ("t", ProblemKind.CONFLICT) in [(each.topic, each.kind) for each in problems_of(late)]
+            late.kill()
+
+    run_script(script, controller_settings=SETTINGS)
 
 
 def test_rule_38_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None:
