@@ -59,6 +59,7 @@ class DurabilityOracle:
         self._before: dict[tuple[TopicIdPartition, int, int], Batch | None] = {}  # by base offset and leader epoch
         self._retained: set[str] = set()  # topics in which retention may have been due
         self._lost: set[TopicIdPartition] = set()
+        self._in_doubt: set[TopicIdPartition] = set()  # nobody can know whether a late replica's tail is committed
         self._presumed_whole: set[TopicIdPartition] = set()  # a short leader was, and nothing has disproved it
         hooks.around(LeaderReplica, "_high_watermark_advanced", self._advanced)
         hooks.after(LeaderReplica, "advance_log_start_to", self._records_deleted)
@@ -99,10 +100,7 @@ class DurabilityOracle:
 
     def _waits_rightly(self, state: PartitionImage) -> bool:
         key = state.topic_id_partition
-        may_be_forked = state.evidence.is_unvouched and not set(state.conflicting_replicas).isdisjoint(
-            state.uncompared_replicas
-        )
-        return self._copies.of(key).is_forked or may_be_forked or key in self._lost
+        return self._copies.of(key).is_forked or key in self._in_doubt or key in self._lost
 
     # --- what is committed -----------------------------------------------------------------------------------
 
@@ -228,6 +226,10 @@ class DurabilityOracle:
         self._damage.image = image
         if new.evidence.is_unvouched:
             self._presumed_whole.discard(key)
+            if not set(new.conflicting_replicas).isdisjoint(new.uncompared_replicas):
+                self._in_doubt.add(key)
+        if not new.conflicting_replicas:
+            self._in_doubt.discard(key)
         if old is not None and new.leader is not None and new.leader_epoch != old.leader_epoch:
             if new.unclean_leader_epoch > old.unclean_leader_epoch or (new.recovering and not old.recovering):
                 self._unclean_epochs[key] = new.leader_epoch

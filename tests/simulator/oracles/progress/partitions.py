@@ -70,7 +70,9 @@ class PartitionProgress:
             outside = [each for each in state.replicas if each not in state.isr and image.is_active(each)]
             yield from self._shrinks(name, state, leader)
             if outside and not is_throttled(image):
-                yield from self._expansions(name, replica, leader, outside)
+                # A conflict waits for the operator, who ends it only if it is a true one.
+                following = [each for each in outside if each not in state.conflicting_replicas]
+                yield from self._expansions(name, replica, leader, following)
             if not outside and not leader.under_min_isr and leader.isr.pending is None:
                 known = self.writable.get(key)
                 is_same = known is not None and known.leader is replica and known.state == state
