@@ -33,6 +33,9 @@ CLEANER_CHECKPOINT: Final = "cleaner-offset-checkpoint"
 LEADER_EPOCH_CHECKPOINT: Final = "leader-epoch-checkpoint"
 PARTITION_METADATA: Final = "partition.metadata"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
+DAMAGE_FILE: Final = "damaged-ranges"
+"""Numbers of 8 bytes: a CRC of the rest, `producers_unknown_from`, `aborts_unknown`, and an offset in each range, with
+its bits inverted if the range `hides_timestamps`."""
 TRUNCATION_MARK_MS: Final = 1_000
 """See `truncation_mark.py`."""
 _VERSION: Final = "0"

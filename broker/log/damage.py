@@ -21,6 +21,7 @@ from crc32c import crc32c
 from ...cluster.process.file_system import read_file, remove_if_present, write_file_atomically
 from ...proto.identifiers import Offset
 from ...proto.records.batch import Buffer, batches
+from .checkpoints import DAMAGE_FILE
 from .epoch_cache import EpochCache
 from .errors import LogCorruptError, UnrepairableError
 from .log_storage import LogStorage
@@ -29,12 +30,10 @@ from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
 from .segments.segment_scan import SegmentScan, WholeBatch
+from .wrong_segment import is_older_version, other_first_batch, set_file_aside
 
 logger = logging.getLogger(__name__)
 
-DAMAGE_FILE: Final = "damaged-ranges"
-"""Numbers of 8 bytes: a CRC of the rest, `producers_unknown_from`, `aborts_unknown`, and an offset in each range, with
-its bits inverted if the range `hides_timestamps`."""
 _NONE: Final = -1
 _ANYWHERE: Final = 2**63 - 1
 _REMEMBERED_MAX: Final = 100
@@ -75,6 +74,7 @@ class LogDamage:
         self.aborts_unknown: tuple[int, int] | None = None
         self.unrepairable: frozenset[DamagedRange] = frozenset()  # every other replica has said that it lacks these
         self.on_found: Callable[[], None] | None = None
+        self.removed_below: Callable[[], int] = lambda: 0  # see `RemovalMarks`
         self._differing: list[Segment] = []
         self._saved = b""
 
@@ -147,6 +147,7 @@ class LogDamage:
         :raises OSError: the file cannot be read for another reason than damage.
         """
         segment = self._segments.containing(offset)
+        self.check_identity(segment)
         begin, first_offset = segment.anchor(offset)
         scan = self.scan(segment, segment.indexed(begin, span_bytes) if self._gaps.allowed else None)
         found: WholeBatch | None = None
@@ -165,6 +166,19 @@ class LogDamage:
             before = [each for each in segment.damage if each.end_position <= begin and each.end_offset <= first_offset]
             self.record(segment, [*before, *ranges, *(each for each in segment.damage if each.position >= end)])
         return found
+
+    def check_identity(self, segment: Segment) -> None:
+        """Sets aside a file that was copied over that of a rolled segment. :raises OSError: the disk failed."""
+        summary = segment.summary
+        if summary is None or segment.damage or segment is self._segments.active:
+            return
+        status = self._storage.file_system.status(segment.path)
+        if status is not None and (
+            other_first_batch(segment, summary, status.size) is not None
+            or is_older_version(segment, summary, status.size, self.removed_below)
+        ):
+            set_file_aside(self._storage, segment, summary)
+            self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
 
     def scan(self, segment: Segment, indexed: dict[int, int] | None = None) -> SegmentScan:
         """Returns a scan of this segment as it is now. It records nothing."""

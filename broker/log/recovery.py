@@ -31,6 +31,7 @@ from .damage import DamagedRange, FoundDamage
 from .epoch_cache import EpochCache, EpochEntry
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
 from .errors import CorruptFileError, DamagedBatchError
+from .folder.topic_ids import is_damaged_id
 from .log_config import LogConfig
 from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
@@ -39,6 +40,7 @@ from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
 from .rebuilt_files import RebuiltFiles
+from .removal_marks import RemovalMarks
 from .segment_recovery import ScannedSegment, SegmentRecovery
 from .segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from .segments.descriptor_pool import DescriptorPool
@@ -55,10 +57,11 @@ from .segments.segment import (
 )
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import WholeBatch
-from .segments.segment_summary import read_summary
+from .segments.segment_summary import SegmentSummary, read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
 from .truncation_mark import TruncationMark
+from .wrong_segment import first_header, is_older_version, other_first_batch, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -206,6 +209,7 @@ class _Loader:
         self._scanned: dict[int, ScannedSegment] = {}  # by base offset
         self._aborts_loaded: set[int] = set()
         self._shortening: Shortening | None = None
+        self._reached: int = last_run.recovery_point  # a checksum says that the log once went this far
 
     def load(self) -> LogParts:
         epochs = self._recover()
@@ -319,7 +323,8 @@ class _Loader:
         segments, tail = self._segments, None
         for index, segment in enumerate(segments):
             following = segments[index + 1].base_offset if segment is not segments[-1] else None
-            if self._trust(segment, following):
+            summary = self._own_summary(segment, following)
+            if self._trust(segment, following, summary):
                 continue
             if following is None and segment.summary is not None and segment.summary.size == segment.size:
                 following = segment.summary.end_offset
@@ -331,6 +336,7 @@ class _Loader:
             self._runs += [run for run in found.runs if tail is None or run.position < tail.position]
             if tail is not None:
                 break
+        tail = self._hole_at_end(tail) or tail
         epochs = decide_epochs(self._runs, self._checkpoint, self._last_run.latest_epoch, self._unsynced_from)
         if (run := epochs.cut) is not None:
             self._cut(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
@@ -345,10 +351,79 @@ class _Loader:
                 segment.maybe_write_indexes(final=True)
         return epochs
 
+    def _own_summary(self, segment: Segment, following: int | None) -> SegmentSummary | CorruptFileError:
+        """Returns the summary of a segment, or what is wrong with it. A file that is not this segment is set aside."""
+        try:
+            if not self._has(segment.summary_path):
+                raise CorruptFileError(f"{segment.summary_path} is missing")
+            summary = read_summary(self._file_system, segment.summary_path)
+        except CorruptFileError as error:
+            return error
+        if summary.base_offset != segment.base_offset:
+            return summary
+        if self._is_foreign(summary):
+            first = first_header(segment)
+            if first is not None and first.crc == summary.first_crc:
+                self._set_file_aside(segment, summary, following)
+            return CorruptFileError(f"{segment.summary_path} is that of another partition")
+        self._reached = max(self._reached, summary.end_offset)
+        if self._is_wrong_file(segment, summary, following):
+            self._set_file_aside(segment, summary, following)
+        return summary
+
+    def _is_foreign(self, summary: SegmentSummary) -> bool:
+        place = self._place
+        is_id_certain = self._last_run.latest_epoch is not None  # the folder's checkpoint has it too
+        is_other_topic = summary.topic_id != place.topic_id and not is_damaged_id(summary.topic_id, place.topic_id)
+        return summary.partition != place.topic_partition.partition or (is_id_certain and is_other_topic)
+
+    def _is_wrong_file(self, segment: Segment, summary: SegmentSummary, following: int | None) -> bool:
+        """The summary may be the old one of the two, so a difference alone proves nothing."""
+        other = other_first_batch(segment, summary, segment.size)
+        if self._gaps.allowed:
+            if following not in (None, summary.end_offset):
+                return False
+            if other is not None and segment.size == summary.size:
+                return True
+            return following is not None and is_older_version(segment, summary, segment.size, self._removed_below)
+        if other is None or not summary.epochs or summary.epochs[0].start_offset > other.last_offset:
+            return False
+        # Logs with the same leader epoch at an offset have the same batch there (rule 2).
+        noted = None if self._checkpoint is None else self._checkpoint.epoch_for_offset(other.last_offset)
+        return summary.epochs[0].epoch in (other.partition_leader_epoch, noted)
+
+    def _removed_below(self) -> int:
+        marks = RemovalMarks(self._file_system, self._place.directory)
+        marks.load(self._gaps.cleaned_by)
+        return marks.removed_below
+
+    def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None) -> None:
+        """The snapshot of the same name may have come with it."""
+        self._snapshots.remove_between(segment.base_offset, segment.base_offset + 1)
+        set_file_aside(self._storage, segment, summary)
+        segment.size = 0
+        if following is None:
+            self._shorten(f"{segment.path} was not its own segment")
+
+    def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
+        """Returns damage that no whole batch follows, unless it is known how far the log went, and in which epochs.
+        The name of an empty file proves neither, and a log that only seems long must not win an election (rule 37).
+        """
+        whole_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
+        end_offset = self._end_offset if tail is None else tail.first_offset
+        if end_offset <= whole_to:
+            return None
+        latest, last = self._last_run.latest_epoch, None if self._checkpoint is None else self._checkpoint.latest_epoch
+        has_epochs = last is not None and (latest is None or latest.start_offset >= end_offset or latest.epoch <= last)
+        if has_epochs and end_offset <= self._reached:
+            return None
+        ranges = (each for found in self._scanned.values() for each in found.ranges)
+        return next((each for each in ranges if each.end_offset > whole_to), None)
+
     def _has(self, path: str) -> bool:
         return path.rpartition("/")[2] in self._names
 
-    def _trust(self, segment: Segment, following: int | None) -> bool:
+    def _trust(self, segment: Segment, following: int | None, summary: SegmentSummary | CorruptFileError) -> bool:
         """Returns True if a segment need not be read. `following` is the base offset of the next one."""
         last_run = self._last_run
         if not last_run.clean and (following is None or following > last_run.recovery_point):
@@ -359,7 +434,8 @@ class _Loader:
                 return following is None and self._trust_empty(segment)
             if not self._has(path) and last_run.had_no_summaries:
                 return self._trust_without_summary(segment, following)
-            summary = read_summary(self._file_system, path)
+            if isinstance(summary, CorruptFileError):
+                raise summary
             if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
                 return False
             if following is None and summary.size < segment.size:  # it is from an earlier stop

@@ -104,6 +104,7 @@ async def scrub_steps(
 
 async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep, None]:
     """Checks one segment from `offset` on. Ends early if the segment has changed."""
+    log.damage.check_identity(segment)
     truncations, end_offset = log.truncations, log.damage.end_of(segment)
     position, expected = (0, segment.base_offset) if offset == segment.base_offset else segment.anchor(offset)
     indexed: dict[int, int] = {}

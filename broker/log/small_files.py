@@ -21,6 +21,7 @@ from .log_storage import LogStorage
 from .removal_marks import RemovalMarks
 from .segments.segment import Segment
 from .segments.segment_summary import SegmentSummary, read_summary
+from .wrong_segment import NO_CRC, first_header
 
 logger = logging.getLogger(__name__)
 
@@ -70,11 +71,15 @@ class SmallFiles:
         if not segment.size or segment.damage or lacks_aborts or lacks_producers:
             return
         try:
+            first = None if segment.summary is not None else first_header(segment)
+            known_crc = NO_CRC if segment.summary is None else segment.summary.first_crc
             summary = SegmentSummary(
                 self._topic_id,
+                self._storage.topic_partition.partition,
                 segment.base_offset,
                 end_offset,
                 segment.size,
+                known_crc if first is None else first.crc,
                 *segment.largest,
                 *segment.offset_index.fingerprint(),
                 *segment.time_index.fingerprint(),

@@ -11,8 +11,7 @@ from uuid import uuid4
 from ....cluster.process.file_system import FileSystem
 from ....cluster.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicPartition
-from ..checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
-from ..damage import DAMAGE_FILE
+from ..checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from ..offset_gaps import OFFSET_GAPS, OFFSET_GAPS_COPY
 from ..removal_marks import REMOVAL_MARKS
 from ..segments.segment import LOG_SUFFIX

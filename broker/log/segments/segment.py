@@ -223,7 +223,7 @@ class Segment:
                 return -1
             if self.damage and not self.damage[0].position:
                 return -1
-            data = self._pread_if_possible(0, HEADER_SIZE)
+            data = self.pread_if_possible(0, HEADER_SIZE)
             if len(data) < HEADER_SIZE:
                 return -1
             self._first_timestamp = parse_header(data).max_timestamp
@@ -346,7 +346,7 @@ class Segment:
         """Reads `size` bytes at `position`, or fewer at the end of the file."""
         return self._file_system.pread(self.descriptor(), size, position)
 
-    def _pread_if_possible(self, position: int, size: int) -> bytes:
+    def pread_if_possible(self, position: int, size: int) -> bytes:
         """Like `pread`, but returns nothing if the data is gone."""
         try:
             return self.pread(position, size)
@@ -398,7 +398,7 @@ class Segment:
                 break
             if indexed_last is None:
                 break
-            data = self._pread_if_possible(position, HEADER_SIZE)
+            data = self.pread_if_possible(position, HEADER_SIZE)
             if len(data) == HEADER_SIZE and (header := parse_header(data)).last_offset == indexed_last:
                 scan = SegmentScan(self.pread, self.size, base_offset=self.base_offset, end_offset=None, gaps=False)
                 is_known = any(each.position <= position < each.end_position for each in self.damage)
@@ -436,7 +436,7 @@ class Segment:
             indexed_last, position = self.offset_index.lookup(offset - 1)
         except CorruptFileError:
             return 0
-        data = self._pread_if_possible(position, HEADER_SIZE) if position + HEADER_SIZE <= self.size else b""
+        data = self.pread_if_possible(position, HEADER_SIZE) if position + HEADER_SIZE <= self.size else b""
         return position if len(data) == HEADER_SIZE and parse_header(data).last_offset == indexed_last else 0
 
     def scan(self, position: int = 0) -> Iterator[tuple[bytes, int]]:

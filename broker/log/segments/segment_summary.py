@@ -18,7 +18,7 @@ from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
 
 _VERSION: Final = 0
-_FIELDS: Final = struct.Struct(">h16sqqqqqIIIII")
+_FIELDS: Final = struct.Struct(">h16siqqqIqqIIIII")
 _EPOCH: Final = struct.Struct(">iq")
 
 
@@ -26,9 +26,11 @@ class SegmentSummary(NamedTuple):
     """The content of the file. Checksums are CRC-32C."""
 
     topic_id: TopicId
+    partition: int
     base_offset: int
     end_offset: int
     size: int
+    first_crc: int  # that of its first batch; 0: unknown
     largest_timestamp: int
     largest_offset: int
     index_size: int

@@ -12,7 +12,7 @@ from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line, table
 from harness.log_builder import DIRECTORY, NOW_MS, append, content, end, new_log, offsets, reopened, write
 from harness.record_batches import record_batch
-from klamm.broker.log.damage import DAMAGE_FILE
+from klamm.broker.log.checkpoints import DAMAGE_FILE
 from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig

@@ -9,9 +9,11 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from random import Random
+from typing import Any
 from uuid import UUID
 
 import pytest
+from crc32c import crc32c
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
@@ -20,6 +22,8 @@ from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.scrub import check_files, scrub_log
+from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches
@@ -189,7 +193,7 @@ def test_rule_40_the_operator_is_told_how_to_keep_the_logs_of_a_folder_without_a
     assert manager.log_dir_id != expected[0] and served(manager)[2:] == expected[2:]
 
 
-def test_a_clean_start_reads_no_segment_and_no_index() -> None:
+def test_a_clean_start_needs_no_batch_and_no_index() -> None:
     disk = stopped("clean")
     for path in disk.files:
         if path.endswith((".log", ".index", ".timeindex")):
@@ -369,6 +373,96 @@ def test_rule_40_a_log_without_records_keeps_its_epoch() -> None:
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
     assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)
+
+
+def twin(disk: FakeFileSystem, path: str) -> bytes:
+    """A segment of another log that was filled in step: the same offsets and sizes, and whole batches."""
+    data = bytearray(disk.contents()[path])
+    for position, header in batches(bytes(data)):
+        end_position = position + header.size_bytes
+        data[end_position - 2] ^= 1
+        data[position + 17 : position + 21] = crc32c(data[position + 21 : end_position]).to_bytes(4, "big")
+    return bytes(data)
+
+
+@pytest.mark.parametrize("stop", [*STOPS, "running"])
+@pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
+def test_rule_40_a_segment_of_another_log_is_not_served(stop: str, name: str, key: TopicIdPartition) -> None:
+    disk = stopped(stop)
+    path, following = segments_of(disk, name)[1:3]
+    manager, foreign = opened(disk) if stop == "running" else None, twin(disk, path)
+    disk.overwrite(path, foreign)
+    if manager is not None:
+        run_in_line(scrub_log(manager.logs[key]))
+    for _ in range(2):
+        manager = manager or opened(disk)
+        assert (ranges(manager.logs[key]), set_aside(disk)) == ([(base_of(path), base_of(following))], [foreign])
+        disk.crash()
+        manager = None
+
+
+@pytest.mark.parametrize("whose", [{"partition": 1}, {"topic_id": COMPACTED_KEY.topic_id}], ids=["partition", "topic"])
+@pytest.mark.parametrize("with_batches", [True, False])
+def test_rule_40_the_summary_of_another_log_vouches_for_nothing(whose: dict[str, Any], with_batches: bool) -> None:
+    disk = stopped("clean")
+    path, following = segments_of(disk, "t")[1:3]
+    foreign, summary_path = twin(disk, path), path.replace(".log", ".summary")
+    summary = read_summary(disk, summary_path)._replace(first_crc=next(batches(foreign))[1].crc, **whose)
+    disk.overwrite(summary_path, summary.encode())
+    if with_batches:
+        disk.overwrite(path, foreign)
+    assert ranges(opened(disk).logs[KEY]) == [(base_of(path), base_of(following))] * with_batches
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+@pytest.mark.parametrize("has_removed", [False, True])
+def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(
+    is_running: bool, has_removed: bool
+) -> None:
+    disk = stopped("clean")
+    manager, older = opened(disk), disk.contents()
+    log = manager.logs[COMPACTED_KEY]
+    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    for number in range(9):
+        append_keyed(log, (b"%d" % number, b"y" * 200), epoch=9)
+    run_in_line(log.flush())
+    assert run_in_line(manager.cleaner.clean_filthiest())
+    log.removal_marks.note_removed(log.cleaned_to * has_removed)
+    path, following = segments_of(disk, "c")[:2]
+    assert older[path] != disk.contents()[path]
+    if not is_running:
+        assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    disk.overwrite(path, older[path])
+    log = log if is_running else opened(disk).logs[COMPACTED_KEY]
+    check_files(log)
+    if has_removed:
+        assert (ranges(log), set_aside(disk)) == ([(0, base_of(following))], [older[path]])
+    elif not is_running:  # its records are all right: every tombstone is still there
+        assert not set_aside(disk)
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_rule_40_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_renamed: bool) -> None:
+    whole, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
+    last = segments_of(disk, "t")[-1]
+    disk.overwrite(f"/data/t-0/{9000:020}.log", disk.contents()[last] if is_renamed else b"")
+    if is_renamed:
+        disk.overwrite(last, None)
+    manager = opened(disk)
+    log = manager.logs[KEY]
+    assert (log.log_end_offset, ranges(log)) == (base_of(last) if is_renamed else whole.log_end_offset, [])
+    assert not vouches(manager) and bool(set_aside(disk)) == is_renamed
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_rule_40_a_log_whose_files_are_all_empty_is_short(stop: str) -> None:
+    disk = stopped(stop)
+    for path in [path for path in disk.files if "/t-0/" in path]:
+        disk.overwrite(path, b"")
+    manager = opened(disk)
+    log = manager.logs[KEY]
+    assert (log.log_end_offset, ranges(log), vouches(manager)) == (log.log_start_offset, [], False)
 
 
 def with_unsynced_batches(stop: str) -> tuple[FakeFileSystem, str, int]:
