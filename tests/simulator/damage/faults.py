@@ -101,11 +101,19 @@ def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, r
     if is_segment(path) and random.random() < 0.4:
         # No CRC covers the first bytes of a batch, and nothing shows a cut between two batches.
         position = random.choice(_batch_positions(content)) + (random.randrange(17) if way == "flip" else 0)
+    if way == "flip" and (digits := _last_digits(content)) and random.random() < 0.6:
+        return damage.flip_bit(node, path, random.choice(digits) * 8 + random.randrange(3))  # it can still be parsed
     if way == "flip":
         return damage.flip_bit(node, path, min(position, len(content) - 1) * 8 + random.randrange(8))
     if way == "shorten":
         return damage.shorten(node, path, position if random.random() < 0.8 else 0)
     return damage.fail_sector(node, path, position - position % SECTOR_BYTES, SECTOR_BYTES * random.choice((1, 1, 2)))
+
+
+def _last_digits(content: bytes) -> list[int]:
+    """For a text file, the positions in the numbers that end its lines, such as the offsets in a checkpoint."""
+    numbers = re.finditer(rb"[ =](\d+)\n", content if content.isascii() else b"")
+    return [position for number in numbers for position in range(*number.span(1))]
 
 
 def _batch_positions(content: bytes) -> list[int]:
