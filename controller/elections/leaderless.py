@@ -85,9 +85,10 @@ class Leaderless:
         if awaited and self.waited_ms < (grace_ms := self._grace_ms(awaited)):
             return Wait(Reason.GRACE, awaited, grace_ms)
         choice = self.choose()
-        if isinstance(choice, Wait) or not awaited or choice.is_vouched or choice.is_unclean:
+        if isinstance(choice, Wait) or choice.is_vouched or choice.is_unclean:
             return choice
-        if self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
+        awaited = self._awaited(even_leaving=True)  # it may have the only whole log, and tells so after its restart
+        if not awaited or self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
             return choice
         return Wait(Reason.NONE_WHOLE, awaited, self.timeout_ms)
 
@@ -130,7 +131,7 @@ class Leaderless:
 
     # --- waiting ---------------------------------------------------------------------------------------------
 
-    def _awaited(self) -> tuple[BrokerId, ...]:
+    def _awaited(self, *, even_leaving: bool = False) -> tuple[BrokerId, ...]:
         """The replicas that may still have something to say."""
         partition = self.partition
         return tuple(
@@ -138,7 +139,7 @@ class Leaderless:
             for replica in partition.replicas
             if replica not in self.logs
             and replica in self.live.reporting
-            and replica not in self.live.leaving
+            and (even_leaving or replica not in self.live.leaving)
             and (replica not in partition.empty_replicas or self.is_alive(replica))
         )
 

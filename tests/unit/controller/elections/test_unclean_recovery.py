@@ -157,6 +157,18 @@ def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_whole(v
     assert scene.state == (3, [3])
 
 
+def test_rule_37_without_a_whole_replica_one_that_is_still_stopping_is_waited_for() -> None:
+    """The controllers have stopped before they could fence it."""
+    scene = Scene(**{"min.insync.replicas": "1"}).stop(1)
+    scene.cluster.shut_down(3)
+    scene.stop(2).start({1: log_of(5), 2: log_of(0)}, vouched=False)
+    scene.wait(TIMEOUT_MS - 1)
+    assert scene.state == (None, [])
+    assert "broker 3 may have more records" in scene.status
+    scene.stop(3).start({3: log_of(9)})
+    assert scene.state == (3, [3])
+
+
 def test_a_better_log_that_has_answered_and_died_is_waited_for() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(9, hw=9)})
