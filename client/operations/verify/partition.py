@@ -107,9 +107,9 @@ class PartitionWalk:
     async def _read(self, first: int, end: int, with_entries: bool) -> Responses:
         """Asks all replicas, and gives those that cannot read the span yet some time."""
         spans = await self._ask_all(first, end, with_entries)
-        for broker in tuple(spans):
-            span = spans.pop(broker)
-            deadline = asyncio.get_running_loop().time() + WAIT_S_MAX
+        deadline = asyncio.get_running_loop().time() + WAIT_S_MAX
+
+        async def wait_for(broker: int, span: DigestReplicaResponse) -> DigestReplicaResponse:
             while self._may_soon_read(broker, span):
                 if asyncio.get_running_loop().time() >= deadline:
                     self._waited_in_vain.add(broker)
@@ -118,9 +118,10 @@ class PartitionWalk:
                 if (again := await self._ask_one(broker, first, end, with_entries)) is None:
                     break
                 span = again
-            if broker in self._replicas:
-                spans[broker] = span
-        return spans
+            return span
+
+        last = await asyncio.gather(*(wait_for(broker, span) for broker, span in spans.items()))
+        return {broker: span for broker, span in zip(spans, last, strict=True) if broker in self._replicas}
 
     def _may_soon_read(self, broker: int, span: DigestReplicaResponse) -> bool:
         if broker in self._waited_in_vain:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from types import SimpleNamespace
@@ -124,6 +125,23 @@ def test_damage_that_is_not_repaired_is_named_and_the_rest_is_compared() -> None
     first = next(iter(replicas.disks[2].log.segments))
     replicas.disks[2].disk.flip_bit(first.path, 8 * 70)
     assert replicas.verify().findings == [Finding("damaged", (2,), 0, 2), Finding("different", (3,), 60, 61, (1, 2))]
+
+
+def test_damaged_replicas_are_waited_for_at_the_same_time() -> None:
+    replicas = Replicas(PLAIN)
+    replicas.fill(1)
+    for each in replicas.disks.values():
+        each.disk.flip_bit(next(iter(each.log.segments)).path, 8 * 70)
+    walk = PartitionWalk(PartitionResult("topic", 0, (1, 2, 3)), TOPIC_ID.bytes, (1, 2, 3), replicas.ask)
+
+    async def waited_s() -> float:
+        await walk.begin()
+        began_s = asyncio.get_running_loop().time()
+        await walk.step()
+        return asyncio.get_running_loop().time() - began_s
+
+    assert run_virtual(lambda _: waited_s()) == pytest.approx(walking.WAIT_S_MAX, abs=1)
+    assert walk.result.findings == [Finding("damaged", (broker,), 0, 2) for broker in (1, 2, 3)]
 
 
 @pytest.mark.parametrize("config", [PLAIN, COMPACTED])
