@@ -18,6 +18,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import ClassVar, Final
 
+from .identifiers import TopicPartition
+
 
 class ErrorCode(IntEnum):
     """Kafka's error numbers, as far as Klamm uses them."""
@@ -246,6 +248,9 @@ class OffsetOutOfRangeError(KafkaError, code=ErrorCode.OFFSET_OUT_OF_RANGE, stat
 
 class CorruptRecordError(RetriableError, code=ErrorCode.CORRUPT_MESSAGE, status="DATA_LOSS"):
     """A record batch failed its checks (CRC, length, format or count)."""
+
+    topic_partition: TopicPartition | None = None
+    """Set by a consumer if no replica has a whole copy of this partition's next records."""
 
 
 class UnknownTopicOrPartitionError(RetriableError, code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, status="NOT_FOUND"):

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchRequest, PartitionFetchResponse
-from ...proto.errors import ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
+from ...proto.errors import CorruptRecordError, ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
 from ...proto.transport.cancellation import end_tasks
 from ..config import ConsumerConfig
@@ -259,6 +259,12 @@ class Fetcher:
                     self._config.auto_offset_reset,
                 )
                 position.out_of_range(reset)
+        elif code is ErrorCode.CORRUPT_MESSAGE:
+            # Retriable for a producer. Here it lasts until an operator acts, so a silent retry would look like a hang.
+            damage = CorruptRecordError(f"{where}: no replica has a whole copy of the records; see `klamm status`")
+            damage.topic_partition = position.topic_partition
+            position.error = damage
+            position.retry_at_ms = self._clock.monotonic_ms() + self._config.retry_backoff_ms
         elif code.retriable:
             hinted = response.HasField("current_leader") and self._cluster.cache.note_leader(
                 position.topic_partition, response.current_leader

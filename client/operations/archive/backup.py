@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
+    CorruptRecordError,
     ErrorCode,
     KafkaConfigurationError,
     KafkaError,
@@ -414,6 +415,13 @@ async def _read(
             if not missed:
                 raise  # the log was cut back, which the next backup notices
             copied.missed += missed
+        except CorruptRecordError as error:
+            if (damaged := error.topic_partition) is None:
+                raise
+            if damaged in left and await consumer.position(damaged) < ends[damaged]:
+                copied.skipped.append(str(error))
+            left.discard(damaged)
+            consumer.pause(damaged)
         else:
             if polled:
                 moved_s = monotonic()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from typing import Any, TypeVar
 
 from klamm.broker.replication.problems import ProblemKind, ReplicaProblems
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
+from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.verify.cluster import Progress, verify
 from klamm.client.operations.verify.findings import Finding
 from klamm.client.structs import ClusterInfo
@@ -153,6 +155,20 @@ def test_rule_44_records_that_nobody_can_read_are_a_fault_and_the_brokers_stay_r
         reported = (await seen_at_broker_1(world, lambda cluster: len(cluster.problems.faults) == 3)).problems
         assert {(each.kind, each.first_offset, each.end_offset) for each in reported.faults} == {("unrepairable", 7, 8)}
         assert all(each.server and each.server.not_ready() is None for each in world.brokers.values())
+
+    simulate(5, main)
+
+
+def test_a_backup_names_the_records_that_nobody_can_read_and_copies_the_other_partitions(tmp_path: Path) -> None:
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        for broker_id in world.brokers:
+            flip_bit(world, broker_id, 7)
+        copied = await as_client(world, back_up(tmp_path, bootstrap_servers=world.bootstrap_servers))
+        assert copied.records == 7 + 20
+        assert copied.skipped == [
+            "orders-0 at offset 7: no replica has a whole copy of the records; see `klamm status`"
+        ]
 
     simulate(5, main)
 

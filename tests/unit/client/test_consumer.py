@@ -530,6 +530,18 @@ def test_a_damaged_batch_is_named_after_all_before_it_was_given() -> None:
     run(body, "orders", records=30)
 
 
+def test_records_that_no_replica_has_whole_are_reported_and_asked_for_again() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        cluster.fetch_faults.append((ErrorCode.CORRUPT_MESSAGE, 1))
+        consumer.assign([ORDERS])
+        with pytest.raises(CorruptRecordError, match=r"orders-0 at offset 0: .*klamm status") as raised:
+            await read(consumer, 1)
+        assert raised.value.topic_partition == ORDERS
+        assert offsets(await read(consumer, 10)) == list(range(10))
+
+    run(body, records=10)
+
+
 def test_what_cannot_be_deserialized_stays_and_may_be_skipped() -> None:
     def only_small(value: bytes | None) -> int:
         number = int(value or b"")
