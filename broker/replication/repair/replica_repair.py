@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from ....proto.errors import ErrorCode, KafkaError, NetworkError, UnsupportedVersionError
 from ....proto.identifiers import NONE_ID, BrokerId
+from ....proto.records.batch import batches
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
 from ...log.damage import DamagedRange
 from ...log.log_repair import LogRepair
@@ -89,7 +90,7 @@ class ReplicaRepair:
         log, first_offset, size_bytes = self._log, damaged.first_offset, 0
         sources: set[BrokerId] = set()
         rest: DamagedRange | None = damaged
-        lacked = None
+        lacked, has_records = None, False
         while rest is not None and lacked is None:
             truncations, offset = log.truncations, max(rest.first_offset, log.log_start_offset)
             piece = await self._gather(offset, rest, peers, sources, takes_any=given_up is not None)
@@ -104,13 +105,15 @@ class ReplicaRepair:
             elif await self._writer.apply(rest, piece, self._partition.host.clock.wall_ms()):
                 if is_fetched:
                     size_bytes += len(piece.records)
+                    has_records = has_records or any(header.record_count for _, header in batches(piece.records))
                 elif given_up is not None:
                     given_up.append((piece.first_offset, piece.next_offset))
                 rest = log.damage.at(piece.next_offset) if piece.next_offset < rest.end_offset else None
             else:
                 break
         if sources and log.damage.at(max(first_offset, log.log_start_offset)) is None:
-            self._repaired(damaged, damaged.end_offset if rest is None else rest.first_offset, size_bytes, sources)
+            end_offset = damaged.end_offset if rest is None else rest.first_offset
+            self._repaired(damaged, end_offset, size_bytes, sources, has_records=has_records)
         return lacked
 
     async def _gather(
@@ -184,7 +187,9 @@ class ReplicaRepair:
             logger.warning("repair_refused partition=%s peer=%d error=%s", self._partition, peer, error)
             return None
 
-    def _repaired(self, damaged: DamagedRange, end_offset: int, size_bytes: int, sources: set[BrokerId]) -> None:
+    def _repaired(
+        self, damaged: DamagedRange, end_offset: int, size_bytes: int, sources: set[BrokerId], *, has_records: bool
+    ) -> None:
         logger.warning(
             "log_repaired partition=%s first_offset=%d end_offset=%d bytes=%d from=%s",
             self._partition,
@@ -193,12 +198,16 @@ class ReplicaRepair:
             size_bytes,
             sorted(sources),
         )
+        outcome = (
+            f"They were copied from {brokers_named(sources)}."
+            if has_records
+            else f"They are empty now, as on {brokers_named(sources)}, where their records were given up or compacted."
+        )
         self._partition.host.problems.note(
             self._partition.topic,
             self._partition.key[1],
             ProblemKind.REPAIRED,
-            f"Offsets {damaged.first_offset} to {end_offset - 1} were damaged ({damaged.reason}). "
-            f"They were copied from {brokers_named(sources)}.",
+            f"Offsets {damaged.first_offset} to {end_offset - 1} were damaged ({damaged.reason}). {outcome}",
             first_offset=damaged.first_offset,
             end_offset=end_offset,
             size_bytes=size_bytes,

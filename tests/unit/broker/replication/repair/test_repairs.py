@@ -121,6 +121,7 @@ def test_rule_39_without_a_whole_copy_consumers_get_an_error_until_the_operator_
         assert await replicas.offsets() == [0, 1, 2, 3, 5, 6, 7, 8, 9, 10]
         await replicas.world.until(lambda: not replicas.problems(1) and not replicas.problems(2))
         assert replicas.file(2) == replicas.file(1)
+        assert "given up" in replicas[2].host.problems.summary().events[-1].message, "it must not claim a copy"
 
     simulated(test, (1, 2))
 
