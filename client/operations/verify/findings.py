@@ -98,6 +98,8 @@ class Verification:
     @property
     def summary(self) -> str:
         """What was compared, and the verdict."""
+        if not self.partitions:
+            return "Nothing was checked: there is no topic, or none that you may describe."
         replicas = count_of(sum(len(each.replicas) for each in self.partitions), "replica")
         partitions = count_of(len(self.partitions), "partition")
         if self.ok:
