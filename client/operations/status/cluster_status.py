@@ -119,10 +119,12 @@ class ClusterStatus:
     def problems(self) -> list[str]:
         """The reasons why the cluster is not healthy."""
         found = [f"{node.node} is {node.process}" for node in self.nodes if node.process != RUNNING]
+        reported = self.reported
         if self.active_controller is None:
             found.append("there is no active controller")
+            reported = replace(reported, unheard_brokers=())  # to wait for them would not help
         if self.topics is None:
-            return [*found, "no broker responds", *fault_lines(self.reported)]
+            return [*found, "no broker responds", *fault_lines(reported)]
         running = [node for node in self.nodes if node.process == RUNNING]
         controllers = [node for node in running if node.role == CONTROLLER]
         found += [f"{node.node} does not respond" for node in controllers if node.voter is None]
@@ -146,7 +148,7 @@ class ClusterStatus:
             found.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
         if under_replicated:
             found.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
-        return [*found, *fault_lines(self.reported)]
+        return [*found, *fault_lines(reported)]
 
     @property
     def notes(self) -> list[str]:

@@ -36,6 +36,11 @@ def test_rule_44_what_is_not_known_is_not_healthy() -> None:
     assert fault_counts("orders", ProblemList(faults_left_out=2)) == ["not known"]
 
 
+def test_a_controller_that_is_gone_is_not_said_to_wait_for_brokers() -> None:
+    found = replace(status(ProblemList(unheard_brokers=(3,))), active_controller=None)
+    assert found.problems == ["there is no active controller"]
+
+
 def test_a_long_list_is_cut() -> None:
     faults = tuple(replace(DAMAGED, message=f"Offset {number} is damaged.") for number in range(SHOWN_MAX + 1))
     assert status(ProblemList(faults, faults_left_out=3)).problems[SHOWN_MAX:] == ["and 4 more problems"]
