@@ -52,7 +52,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         users = (parse_users(parser, given.add_scram), parse_users(parser, given.if_users_lost))
         return _recover(survey, controllers, given, *users)
     except (KafkaConfigurationError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
-        print(f"klamm recover: {error}", file=sys.stderr)
+        reason = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else error
+        print(f"klamm recover: {reason}", file=sys.stderr)
         return 2 if isinstance(error, KafkaConfigurationError) else 1
 
 
@@ -109,13 +110,16 @@ def _recover(
         _require_stopped(controllers)
     name = secrets.token_hex(8)
     write_recovered(plan, [controller_folder(each, DiskFiles()) for each in controllers], name)
-    print(f"Recovered. The old files are in set-aside-{name} in each controller's folder. Now start the nodes.")
+    print(f"Recovered. The old files are in set-aside-{name} in each controller's folder.")
     if others := sorted({voter for each in controllers for voter in each.voters} - set(voters)):
+        # In this order: started with their old folders, they would form a second quorum.
         print(
-            f"The controllers {', '.join(map(str, others))} have no vote any more. To bring one back, run `python -m "
-            "klamm.controller.format join --set-aside --config FILE` for it, start it, and run "
-            "`klamm controller add N`."
+            f"The controllers {', '.join(map(str, others))} have no vote any more. Before you start one of them, run "
+            "`python -m klamm.controller.format join --set-aside --config FILE` for it. Then start the nodes, and run "
+            "`klamm controller add N` for each."
         )
+    else:
+        print("Now start the nodes.")
     return 0
 
 

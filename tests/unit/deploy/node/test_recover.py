@@ -67,6 +67,21 @@ def test_a_second_recovery_starts_from_the_first(node: Path, capsys: pytest.Capt
     assert "The metadata come from the folder of controller 1" in capsys.readouterr().out
 
 
+def test_other_controllers_are_to_be_formatted_before_they_start(
+    node: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    node.write_text(node.read_text().replace("1@localhost:9292", "1@localhost:9292,2@localhost:2,3@localhost:3"))
+    assert recover.main(["--config", str(node), "--yes"]) == 0
+    said = capsys.readouterr().out
+    assert said.index("join --set-aside") < said.index("start the nodes") < said.index("controller add")
+
+
+def test_a_missing_report_is_named(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    missing = node.with_name("missing")
+    assert recover.main(["--config", str(node), "--report", str(missing)]) == 1
+    assert capsys.readouterr().err == f"klamm recover: {missing}: No such file or directory\n"
+
+
 def test_reports_are_private_can_be_joined_and_are_checked(node: Path) -> None:
     report = node.with_name("report")
     assert recover.main(["--config", str(node), "--save-report", str(report)]) == 0
