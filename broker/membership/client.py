@@ -216,7 +216,8 @@ class ControllerClient:
         except TimeoutError:
             raise KafkaTimeoutError(
                 f"no controller of a running cluster answered within {timeout_ms} ms ({self._addresses()}); start the "
-                f"controllers, or correct controller.quorum.bootstrap.servers{self._refusals()}"
+                "controllers (`klamm recover` if their data is lost), or correct "
+                f"controller.quorum.bootstrap.servers{self._refusals()}"
             ) from None
 
     async def _ask_for_cluster_id(self, expected: str) -> str | None:
