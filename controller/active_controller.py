@@ -15,7 +15,7 @@ import logging
 import secrets
 import uuid
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from time import perf_counter
 from typing import Final, Protocol
@@ -112,6 +112,7 @@ class ActiveController:
         authorization: Authorization | None = None,
         first_users: Callable[[], Iterable[ScramCredential]] = tuple,
         problems: Problems | None = None,
+        damaged_replicas: Callable[[], Container[tuple[str, int, int]]] = frozenset,
         best_logs: Callable[[ElectLeadersCommand], ElectByLogsCommand] = lambda _: ElectByLogsCommand(),
     ) -> None:
         """`first_users` can log in from the start, if this is the first active controller of a new cluster."""
@@ -126,6 +127,7 @@ class ActiveController:
         self._authorization = authorization or Authorization()
         self._first_users = first_users
         self._best_logs = best_logs
+        self._damaged_replicas = damaged_replicas
         self.problems: Final = problems or Problems(clock, controller_id=node_id)
         """What this controller sees itself, active or not. DescribeQuorum returns it."""
         self.history: Final = HistoryCheck(lambda: machine.state, self.problems, self._commit_barrier, self._resign)
@@ -282,6 +284,11 @@ class ActiveController:
                 asked.best_logs.CopyFrom(self._best_logs(asked))
         elif kind == "alter_partition_reassignments":
             command.alter_partition_reassignments.keeps_last_copies = True
+            damaged = self._damaged_replicas() if command.decision_version >= decision_version.LOGS_COMPARED else ()
+            for entry in command.alter_partition_reassignments.partitions:
+                entry.is_target_damaged = all(
+                    (entry.topic, entry.partition, each) in damaged for each in entry.replicas
+                )
         elif kind == "alter_scram_credentials":
             command.alter_scram_credentials.proposed_secret = secrets.token_bytes(SECRET_BYTES)
 

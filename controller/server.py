@@ -149,6 +149,7 @@ class ControllerServer:
             first_users=lambda: self._first_users,
             is_broker_alive=self._sessions.is_alive,
             best_logs=self._recovery.best_logs,
+            damaged_replicas=lambda: damaged_replicas(self._sessions.problems()),
             on_active=self._became_active,
             on_resigned=self._resigned,
             problems=self._problems,

@@ -106,6 +106,12 @@ class _Reassignment:
         original = _original_replicas(partition)
         # Their order is kept, so that a later cancellation restores it.
         removing = tuple(replica for replica in partition.replicas if replica not in target)
+        if removing and entry.is_target_damaged:
+            return ItemError(
+                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                f"Only damaged replicas of {entry.topic}:{entry.partition} would be left. Try again when "
+                "`klamm status` shows that they are repaired.",
+            )
         replicas = (*target, *removing)
         newcomers = frozenset(target).difference(partition.replicas)
         return PartitionChange(

@@ -7,12 +7,15 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, TypeVar
 
+import pytest
 from klamm.broker.replication.problems import ProblemKind, ReplicaProblems
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.verify.cluster import Progress, verify
 from klamm.client.operations.verify.findings import Finding
 from klamm.client.structs import ClusterInfo
+from klamm.proto.errors import KafkaError
+from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, simulate
@@ -194,3 +197,19 @@ def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired() -> None:
         assert server.not_ready() is None
 
     simulate(6, main)
+
+
+def test_rule_39_no_move_leaves_only_damaged_replicas() -> None:
+    async def move(world: ClusterWorld, replicas: list[int]) -> None:
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+            await admin.alter_partition_reassignments({TopicPartition("orders", 1): replicas})
+
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        problems_of(world, 2).report("orders", 1, ProblemKind.DAMAGED, "Offsets cannot be read.")
+        await seen_at_broker_1(world, lambda cluster: bool(cluster.problems.faults))
+        with pytest.raises(KafkaError, match="Only damaged replicas of orders:1"):
+            await as_client(world, move(world, [2]))
+        await as_client(world, move(world, [2, 3]))
+
+    simulate(4, main)
