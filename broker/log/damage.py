@@ -149,7 +149,7 @@ class LogDamage:
         segment = self._segments.containing(offset)
         self.check_identity(segment)
         begin, first_offset = segment.anchor(offset)
-        scan = self.scan(segment, segment.indexed(begin, span_bytes) if self._gaps.allowed else None)
+        scan = self.scan(segment)
         found: WholeBatch | None = None
         ranges: list[DamagedRange] = []
         end = _ANYWHERE
@@ -180,7 +180,7 @@ class LogDamage:
             set_file_aside(self._storage, segment, summary)
             self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
 
-    def scan(self, segment: Segment, indexed: dict[int, int] | None = None) -> SegmentScan:
+    def scan(self, segment: Segment) -> SegmentScan:
         """Returns a scan of this segment as it is now. It records nothing."""
         return SegmentScan(
             segment.pread,
@@ -189,7 +189,7 @@ class LogDamage:
             end_offset=self.end_of(segment),
             gaps=self._gaps.allowed,
             epochs=self._epochs,
-            indexed=indexed,
+            indexed=segment.indexed_at,
         )
 
     def end_of(self, segment: Segment) -> int:

@@ -54,6 +54,7 @@ from .segments.segment import (
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
     Segment,
+    offset_named,
 )
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import WholeBatch
@@ -201,7 +202,7 @@ class _Loader:
             self._segments,
             self._snapshots,
             self._checkpoint,
-            gaps=self._gaps.allowed,
+            gaps_end=self._gaps.cleaned_by if self._gaps.allowed else None,
             log_start_offset=self._start,
             unsynced_from=self._unsynced_from,
         )
@@ -275,8 +276,10 @@ class _Loader:
         offsets = defaultdict[str, list[int]](list)
         for name in sorted(names):
             stem, dot, rest = name.partition(".")
-            if stem.isdecimal():
-                offsets[dot + rest].append(int(stem))
+            if (offset := offset_named(stem)) is not None:
+                offsets[dot + rest].append(offset)
+            elif dot + rest == LOG_SUFFIX:
+                logger.warning("log_file_ignored partition=%s name=%r", self._name, name)
             is_orphan = dot + rest in _COMPANION_SUFFIXES and stem + LOG_SUFFIX not in self._names
             if is_orphan or name.endswith(_LEFTOVER_SUFFIXES):
                 remove_if_present(self._file_system, f"{self._place.directory}/{name}")
@@ -556,7 +559,8 @@ class _Loader:
         """Syncs all files of the segments from this one on."""
         directory = self._place.directory
         for name in self._file_system.list_folder(directory):
-            if name.endswith((LOG_SUFFIX, *_INDEX_SUFFIXES)) and int(name.partition(".")[0]) >= first_offset:
+            offset = offset_named(name.partition(".")[0])
+            if name.endswith((LOG_SUFFIX, *_INDEX_SUFFIXES)) and offset is not None and offset >= first_offset:
                 sync_file(self._file_system, f"{directory}/{name}")
         self._file_system.sync_folder(directory)
 

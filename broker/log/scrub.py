@@ -116,7 +116,7 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
         end_offset=end_offset,
         gaps=log.offset_gaps.allowed,
         epochs=EpochCache(log.epoch_cache.entries),
-        indexed=indexed,
+        indexed=indexed.get,
     )
     items = scan.run(position, expected)
     is_index_wrong = False

@@ -42,15 +42,17 @@ class SegmentRecovery:
         snapshots: ProducerSnapshots,
         checkpoint: EpochCache | None,
         *,
-        gaps: bool,
+        gaps_end: int | None,
         log_start_offset: int,
         unsynced_from: int | None,
     ) -> None:
-        """A power cut may have hit the batches and snapshots from `unsynced_from` on."""
+        """No gap reaches past `gaps_end`; None if there are none. A power cut may have hit the batches and snapshots
+        from `unsynced_from` on.
+        """
         self._segments = segments
         self._snapshots = snapshots
         self._checkpoint = checkpoint or EpochCache()
-        self._gaps = gaps
+        self._gaps, self._gaps_end = gaps_end is not None, gaps_end
         self._log_start_offset = log_start_offset
         self._unsynced_from = _NEVER if unsynced_from is None else unsynced_from
         # Only for aborted transactions, so other batches may be left out. None until there is a transaction.
@@ -60,8 +62,14 @@ class SegmentRecovery:
 
     def scan_of(self, segment: Segment, end_offset: int | None) -> SegmentScan:
         """Returns a scan of a segment that should end at `end_offset`."""
-        base_offset = segment.base_offset
-        return SegmentScan(segment.pread, segment.size, base_offset=base_offset, end_offset=end_offset, gaps=self._gaps)
+        return SegmentScan(
+            segment.pread,
+            segment.size,
+            base_offset=segment.base_offset,
+            end_offset=end_offset,
+            gaps=self._gaps,
+            gaps_end=self._gaps_end if end_offset is None else None,
+        )
 
     def end_if_plausible(self, segment: Segment) -> int | None:
         """For a segment that an older version has written without a summary; to read them all would take hours.

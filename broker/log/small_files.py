@@ -71,7 +71,7 @@ class SmallFiles:
         if not segment.size or segment.damage or lacks_aborts or lacks_producers:
             return
         try:
-            first = None if segment.summary is not None else first_header(segment)
+            header = None if segment.summary is not None else first_header(segment)
             known_crc = NO_CRC if segment.summary is None else segment.summary.first_crc
             summary = SegmentSummary(
                 self._topic_id,
@@ -79,7 +79,7 @@ class SmallFiles:
                 segment.base_offset,
                 end_offset,
                 segment.size,
-                known_crc if first is None else first.crc,
+                known_crc if header is None else header.crc,
                 *segment.largest,
                 *segment.offset_index.fingerprint(),
                 *segment.time_index.fingerprint(),

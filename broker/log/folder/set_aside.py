@@ -27,7 +27,7 @@ from ....proto.identifiers import Offset, TopicPartition
 from ..checkpoints import PARTITION_METADATA, write_topic_id
 from ..errors import CorruptFileError, lacks_descriptors
 from ..partition_log import PartitionLog
-from ..segments.segment import LOG_SUFFIX, Segment, file_name
+from ..segments.segment import LOG_SUFFIX, Segment, file_name, offset_named
 from .disk_watch import DiskWatch
 from .names import deleted_name, parse_stray_name, stray_name
 
@@ -143,7 +143,7 @@ class SetAsideFolders:
 
     def _segments_in(self, path: str) -> list[int]:
         stems = (name.removesuffix(LOG_SUFFIX) for name in self._file_system.list_folder(path))
-        return sorted(int(stem) for stem in stems if len(stem) == 20 and stem.isdecimal() and int(stem) < 2**63)
+        return sorted(offset for offset in map(offset_named, stems) if offset is not None)
 
     # -- setting aside
 

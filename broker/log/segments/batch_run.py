@@ -78,6 +78,10 @@ def trim_run(
                 return Trimmed(start, position, next_offset, 0, f"its leader epoch is {batch_epoch}, not {epoch}")
         expected = base + delta + 1
         if expected > end_offset:
+            if expected > log_end_offset:
+                return Trimmed(
+                    start, position, next_offset, 0, f"it ends at {expected}, and the log at {log_end_offset}"
+                )
             break
         if expected <= wanted_offset:
             start = batch_end

@@ -29,6 +29,7 @@ SUMMARY_SUFFIX: Final = ".summary"
 DELETED_SUFFIX: Final = ".deleted"
 CLEANED_SUFFIX: Final = ".cleaned"
 SWAP_SUFFIX: Final = ".swap"
+_OFFSET_LIMIT: Final = 2**63 - 2**32  # the offsets within a segment must fit too
 _SCAN_BYTES: Final = 1 << 20
 _LARGE_BYTES: Final = 16 << 20
 
@@ -36,6 +37,11 @@ _LARGE_BYTES: Final = 16 << 20
 def file_name(offset: int, suffix: str) -> str:
     """Returns a file name as Kafka does: twenty digits, so that names sort by offset."""
     return f"{offset:020d}{suffix}"
+
+
+def offset_named(stem: str) -> int | None:
+    """Returns the offset in a name of `file_name`, without its suffix; None for the name of any other file."""
+    return int(stem) if len(stem) == 20 and stem.isascii() and stem.isdecimal() and int(stem) < _OFFSET_LIMIT else None
 
 
 def scan_batches(pread: Callable[[int, int], bytes], size: int, position: int = 0) -> Iterator[tuple[bytes, int]]:
@@ -413,6 +419,13 @@ class Segment:
             return self.offset_index.between(position, position + span_bytes + 4 * self._interval + HEADER_SIZE)
         except (CorruptFileError, OSError):
             return {}
+
+    def indexed_at(self, position: int) -> int | None:
+        """Returns the last offset that the index has for the batch at `position`, if it has one."""
+        try:
+            return self.offset_index.between(position, position + 1).get(position)
+        except (CorruptFileError, OSError):
+            return None
 
     def is_indexed(self, records: bytes, position: int) -> bool:
         """True if both indexes are right for these batches, which lie at `position`."""

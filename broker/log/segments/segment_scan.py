@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import errno
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -78,11 +78,12 @@ class SegmentScan:
         end_offset: int | None,
         gaps: bool,
         epochs: EpochCache | None = None,
-        indexed: Mapping[int, int] | None = None,
+        indexed: Callable[[int], int | None] | None = None,
+        gaps_end: int | None = None,
     ) -> None:
         """`pread` takes position and size. `end_offset` is where the segment should end; None if that is unknown, as
         for the last segment after a start. `gaps`: the log was compacted. `epochs` must be known to be right. `indexed`
-        has last offsets by position, from the offset index.
+        returns the last offset that the offset index has for a position. No gap reaches past `gaps_end`.
         """
         self._pread = pread
         self._size = size
@@ -92,6 +93,7 @@ class SegmentScan:
         self._gaps = gaps
         self._epochs = epochs
         self._indexed = indexed if gaps else None  # without gaps, the neighbours leave no doubt
+        self._gaps_end = gaps_end
         self._data = b""
         self._data_position = 0
         self._readable = size  # the file ends here, or nothing more can be read
@@ -186,21 +188,23 @@ class SegmentScan:
         the last batch in doubt.
         """
         base_offset, end = header.base_offset, position + header.size_bytes
-        indexed = None if self._indexed is None else self._indexed.get(position)
+        indexed = None if self._indexed is None else self._indexed(position)
         if base_offset == expected and indexed in (None, header.last_offset):
             return "", position
         following = self._header(end)
+        if following is None and self._gaps_end is not None and base_offset > max(expected, self._gaps_end):
+            return f"its base offset is {base_offset}, and compaction has only reached {self._gaps_end}", position
         if end == self._size and self._end_offset is not None:
             # The segment may also have lost its end. But it is unlikely that just one bit makes the difference then.
             fitting = self._end_offset - header.last_offset_delta - 1
             if (fitting ^ base_offset).bit_count() == 1:
                 return f"its base offset is {base_offset}, not {fitting}", position
             return "", position
-        if following is not None and following.base_offset < header.next_offset:
-            if base_offset > expected and not self._flaw_in_bytes(end, following):
-                return f"its offsets overlap those of the next batch, which begins at {following.base_offset}", end
-        elif indexed is not None and indexed != header.last_offset:
-            limit = self._limit if following is None else following.base_offset
+        overlaps = following is not None and following.base_offset < header.next_offset
+        if following is not None and overlaps and base_offset > expected and not self._flaw_in_bytes(end, following):
+            return f"its offsets overlap those of the next batch, which begins at {following.base_offset}", end
+        if indexed is not None and indexed != header.last_offset:
+            limit = self._limit if following is None or overlaps else following.base_offset
             if expected + header.last_offset_delta <= indexed < limit:
                 return f"it ends with offset {header.last_offset}, and the index says {indexed}", position
         return "", position

@@ -35,6 +35,7 @@ from .segment import (
     TRANSACTION_INDEX_SUFFIX,
     Segment,
     file_name,
+    offset_named,
 )
 from .segment_list import SegmentList
 from .segment_scan import RELATIVE_OFFSET_MAX, SegmentScan, WholeBatch
@@ -96,15 +97,15 @@ def complete_swaps(
     file_system: FileSystem, directory: str, names: Sequence[str], config: LogConfig, now_ms: int
 ) -> bool:
     """Completes every swap that was past the point of no return. Returns True if there was one. For recovery."""
-    swaps = sorted(name for name in names if name.endswith(_LOG_SWAP))
-    for name in swaps:
-        _complete(file_system, directory, int(name.removesuffix(_LOG_SWAP)), names, config, now_ms)
+    swaps = _base_offsets(names, _LOG_SWAP)
+    for base_offset in swaps:
+        _complete(file_system, directory, base_offset, names, config, now_ms)
     return bool(swaps)
 
 
 def _base_offsets(names: Sequence[str], suffix: str) -> list[int]:
     stems = (name.removesuffix(suffix) for name in names if name.endswith(suffix))
-    return sorted(int(stem) for stem in stems if stem.isdecimal())
+    return sorted(offset for offset in map(offset_named, stems) if offset is not None)
 
 
 def _complete(

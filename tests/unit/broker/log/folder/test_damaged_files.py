@@ -465,6 +465,63 @@ def test_rule_40_a_log_whose_files_are_all_empty_is_short(stop: str) -> None:
     assert (log.log_end_offset, ranges(log), vouches(manager)) == (log.log_start_offset, [], False)
 
 
+@pytest.mark.parametrize("name", ["0.log", "9" * 20 + ".log", "notes.log", "7.snapshot", "7.log.swap"])
+def test_a_file_with_another_name_than_a_segment_has_is_ignored(name: str) -> None:
+    expected, disk = served(opened(stopped("killed"))), stopped("killed")
+    disk.overwrite(f"/data/t-0/{name}", disk.contents()[segments_of(disk, "t")[1]])
+    assert served(opened(disk)) == expected
+
+
+def with_large_batches_and_gaps(stop: str) -> tuple[FakeFileSystem, list[str]]:
+    """A compacted log with the offsets 0-3, 16-19, 32-35 and 48-55 in batches of four, each of them in the index."""
+    disk = FakeFileSystem()
+    manager = opened(disk)
+    run_in_line(manager.note_registered(BrokerEpoch(7)))
+    log = manager.create("c", COMPACTED_KEY.topic_id, 0, replace(CONFIGS["c"], segment_bytes=13 * 4_200))
+    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    for number in range(15):
+        keys = [b"%d" % (4 * number + each) if number % 4 == 0 else b"same" for each in range(4)]
+        append_keyed(log, *[(key, b"x" * 1_000) for key in keys], epoch=1)
+    run_in_line(log.flush())
+    assert run_in_line(manager.cleaner.clean_filthiest())
+    manager.checkpointer.write()
+    if stop == "clean":
+        assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    disk.crash()
+    return disk, segments_of(disk, "c")
+
+
+def flip_base_offset(disk: FakeFileSystem, path: str, number: int, bit: int) -> None:
+    data = bytearray(disk.contents()[path])
+    data[[position for position, _ in batches(bytes(data))][number] + 7] ^= bit
+    disk.overwrite(path, bytes(data))
+
+
+def test_rule_39_a_base_offset_that_has_moved_within_a_gap_stays_damaged_until_it_is_repaired() -> None:
+    disk, paths = with_large_batches_and_gaps("clean")
+    flip_base_offset(disk, paths[0], 1, 8)
+    log = opened(disk).logs[COMPACTED_KEY]
+    run_in_line(scrub_log(log))
+    log.damage.examine(4)  # as the repair does first
+    assert (ranges(log), log.damage.differing) == ([(4, 32)], [])
+
+
+@pytest.mark.parametrize("bit", [2, 64])
+def test_rule_40_the_last_base_offset_of_a_compacted_log_is_not_believed_where_no_gap_can_be(bit: int) -> None:
+    disk, paths = with_large_batches_and_gaps("killed")
+    flip_base_offset(disk, paths[-1], -1, bit)
+    manager = opened(disk)
+    assert (manager.logs[COMPACTED_KEY].log_end_offset, vouches(manager)) == (56, False)
+
+
+def test_rule_39_a_reader_notices_a_batch_that_ends_after_the_log() -> None:
+    disk, paths = with_large_batches_and_gaps("clean")
+    flip_base_offset(disk, paths[-1], -1, 2)
+    log = opened(disk).logs[COMPACTED_KEY]
+    with pytest.raises(LogCorruptError):
+        log.read(Offset(56), max_bytes=1, end_offset=log.log_end_offset)
+
+
 def with_unsynced_batches(stop: str) -> tuple[FakeFileSystem, str, int]:
     """Returns the folder, a segment with ten batches of which no checkpoint knows, and the size of each."""
     disk = FakeFileSystem()

@@ -42,7 +42,7 @@ def _scan(
         return bytes(data[position : position + size])
 
     scan = SegmentScan(
-        pread, len(data), base_offset=100, end_offset=end_offset, gaps=gaps, epochs=EPOCHS, indexed=indexed
+        pread, len(data), base_offset=100, end_offset=end_offset, gaps=gaps, epochs=EPOCHS, indexed=(indexed or {}).get
     )
     found = list(scan.run())
     whole = [each.header.base_offset for each in found if isinstance(each, WholeBatch)]
@@ -108,3 +108,9 @@ def test_in_a_compacted_log_a_base_offset_is_checked_against_the_neighbours_and_
     assert _offsets(_scan(_file([100, 110, 120, 128]), 132, gaps=True)[1]) == [(122, 132)]
     assert _offsets(_scan(_file([100, 114, 120, 130]), 132, gaps=True, indexed={SIZE: 111})[1]) == [(102, 120)]
     assert _scan(_file([100, 110, 120, 130]), 132, gaps=True, indexed={SIZE: 239})[1] == [], "the index is wrong"
+
+
+def test_rule_39_a_batch_that_was_written_to_the_wrong_place_does_not_pass_for_one_after_a_gap() -> None:
+    data = bytearray(_file([100, 120, 120, 130]))
+    data[2 * SIZE : 2 * SIZE + 20] = bytes(20)  # it was longer than the batch that it has overwritten
+    assert _offsets(_scan(data, 132, gaps=True, indexed={SIZE: 111})[1]) == [(102, 130)]
