@@ -244,7 +244,7 @@ def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:
     """The plan of a seed in a campaign. It has damage of these `kinds`; if they are None, a share of all seeds has
     damage of any kind."""
     if kinds is None:
-        kinds = scripts.DEFAULT_KINDS if Random(f"{seed} is damaged").random() < DAMAGED else ()
+        kinds = scripts.KINDS if Random(f"{seed} is damaged").random() < DAMAGED else ()
     return with_damage(draw(seed), kinds) if kinds else draw(seed)
 
 

@@ -7,8 +7,6 @@ from random import Random
 from typing import Final
 
 KINDS: Final = ("segments", "files", "copies", "controllers", "clocks", "absence", "followers", "quorum")
-DEFAULT_KINDS: Final[tuple[str, ...]] = ("controllers", "clocks", "absence", "followers", "quorum")
-"""Those of a campaign that names none."""
 SCRUB_SETTINGS: Final[Mapping[str, str]] = {"log.scrub.interval.ms": "2000", "log.scrub.bytes.per.second": str(1 << 30)}
 """With these, the scrub finds all damage within the seconds of a run."""
 
