@@ -83,6 +83,14 @@ class StartMark:
             logger.warning("log_start_unexplained folder=%s start=%d", self._directory, log_start_offset)
             self.store(log_start_offset)
 
+    def doubt(self, offset: Offset, log_start_offset: Offset) -> None:
+        """Takes back what a checkpoint that may be damaged has explained from `offset` on.
+
+        :raises OSError: the disk failed.
+        """
+        self.explained_to = min(self.explained_to, max(self._written.explained_to, offset))
+        self.loaded(log_start_offset)
+
     @property
     def _doubts(self) -> bool:
         return self._written.explained_to < self._written.offset

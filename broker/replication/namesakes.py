@@ -1,7 +1,8 @@
 """Logs that have the name of a replica and another topic id (rules 24 and 36).
 
 Most are of a topic that was deleted and created again while this broker was down, and are set aside. But if the epochs
-say that a log is the replica's own, an empty one takes its place only when that can no longer be elected.
+say that a log is the replica's own, an empty one takes its place only when that can no longer be elected. The
+same goes for a log that has the topic id of a replica, in a folder with another name (rule 40).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from .rules.follower import is_earlier_topic
 
 
 class WrongTopicIdError(KafkaStorageError):
-    """The folder of a replica has its records, by all signs, but another topic id."""
+    """The folder of a replica has its records, by all signs, but another topic id or another name."""
 
 
 def has_wrong_topic_id(logs: LogManager, key: TopicIdPartition, image: MetadataImage, broker_id: BrokerId) -> bool:
@@ -45,11 +46,20 @@ def check_namesake(
     :raises WrongTopicIdError: the replica must wait; the problem was reported.
     """
     partition, name = local.partition, TopicPartition(local.topic.name, local.partition.partition)
-    key = logs.logs.key_of(name)
-    if key is None or key == local.topic_id_partition:
+    key, own = logs.logs.key_of(name), logs.logs.get(local.topic_id_partition)
+    if key == local.topic_id_partition or (key is None and own is None):
         return False
     may_lead = partition.leader is None or broker_id in (*partition.isr, *partition.eligible_leader_replicas)
-    if may_lead and has_wrong_topic_id(logs, key, image, broker_id):
+    if may_lead and own is not None and own.size_bytes:
+        problems.report(
+            *name,
+            ProblemKind.CONFLICT,
+            f"The folder {own.directory} has the topic id of this partition, but another name. The replica waits until "
+            "another one leads, and then copies the log again. If none can, stop the broker, and rename the folder to "
+            f"{name}.",
+        )
+        raise WrongTopicIdError(f"{name}: its log is in {own.directory}")
+    if may_lead and key is not None and has_wrong_topic_id(logs, key, image, broker_id):
         path = f"{logs.logs[key].directory}/{PARTITION_METADATA}"
         problems.report(
             *name,

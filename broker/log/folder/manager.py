@@ -42,7 +42,9 @@ from .claim import FolderClaim
 from .config import LogManagerConfig
 from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
+from .foreign_folders import ForeignFolders
 from .housekeeping import LogHousekeeping
+from .last_run import believe_checkpoints
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 from .run_marker import MarkedRun, RunMarker
@@ -219,13 +221,15 @@ class LogManager:
         """
         key = TopicIdPartition(topic_id, partition)
         found = self.logs.get(key)
-        if found is not None:
+        topic_partition = TopicPartition(topic, partition)
+        if found is not None and found.topic_partition == topic_partition:
             self._undeleted.discard(key)
             found.update_config(config)
             return found
-        topic_partition = TopicPartition(topic, partition)
         if not is_partition_folder(str(topic_partition)):
             raise KafkaStorageError(f"{str(topic_partition)!r} is no name for a partition's folder")
+        if found is not None:  # somebody has copied or renamed its folder
+            self.set_aside(key)
         directory = f"{self._folder}/{topic_partition}"
         namesake = self.logs.key_of(topic_partition)
         if namesake in self._undeleted:
@@ -251,15 +255,18 @@ class LogManager:
         return log
 
     def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId) -> None:
-        """Gives the log of this name the id that the metadata have, if its own is that id with damage. The start
-        cannot tell that of a log that has no summary and is in no checkpoint yet.
+        """Gives the log of this name the id that the metadata have, if its own is that id with damage, or if all
+        its summaries have that id. Without the metadata, the start cannot always tell which is right.
 
         :raises KafkaStorageError: the disk failed.
         """
         key = self.logs.key_of(topic_partition)
-        if key is None or not is_damaged_id(key.topic_id, topic_id):
+        if key is None or key._replace(topic_id=topic_id) in self.logs:
             return
         log = self.logs[key]
+        summarized = {segment.summary.topic_id for segment in log.segments if segment.summary is not None}
+        if summarized != {topic_id} and not is_damaged_id(key.topic_id, topic_id):
+            return
         log.restore_topic_id(topic_id)
         self.logs.add(self.logs.remove(key))
         self.checkpointer.files.outdate()
@@ -363,32 +370,44 @@ class LogManager:
             self._housekeeping.remove_later(path, 0)
         began_ms, now_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
         of_all = LastRun(self.was_clean, kept_power=marked.kept_power, had_no_summaries=not files.has_checked_file)
+        foreign = ForeignFolders(
+            self._file_system, self._folder, known, clean=self.was_clean, is_older_version=of_all.had_no_summaries
+        )
+        found = foreign.sort_out(found)
 
         def load(each: FoundLog) -> PartitionLog:
-            return load_log(
+            last_run, doubted_from = believe_checkpoints(
+                self._file_system, of_all, known, each, is_checked_damaged=files.is_checked_damaged
+            )
+            log = load_log(
                 self._file_system,
                 self._pool,
                 LogPlace(*each),
                 log_config_of(each.topic_partition.topic),
-                _last_run(of_all, known, each),
+                last_run,
                 now_ms=now_ms,
                 rebuilt=self.rebuilt,
                 set_aside=partial(
                     set_aside_tail, self._file_system, self._folder, now_ms, self._config.set_aside_bytes_max
                 ),
             )
+            if doubted_from is not None:
+                log.start_mark.doubt(doubted_from, log.log_start_offset)
+            return log
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             reported_ms = began_ms
             for number, log in enumerate(_loaded(load, found, executor, is_clean=self.was_clean), 1):
-                self._add(log)
+                if foreign.admits(log):
+                    self._add(log)
                 if self._clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
                     reported_ms = self._clock.monotonic_ms()
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
                     if on_progress is not None:
                         on_progress(number, len(found))
         self._take_cleaned(known)
-        self._check_nothing_is_missing(known, set_aside)
+        without_id = dict.fromkeys(set_aside, "its folder had lost its topic id, and was set aside")
+        self._check_nothing_is_missing(known, without_id | foreign.lost)
         logger.info(
             "logs_loaded folder=%s logs=%d clean=%s took_ms=%d",
             self._folder,
@@ -398,10 +417,7 @@ class LogManager:
         )
 
     def _topic_id_of(self, known: CheckpointedOffsets, directory: str, name: TopicPartition) -> TopicId | None:
-        facts = known.facts.get(name)
-        return settle_topic_id(
-            self._file_system, directory, name, None if facts is None else facts.topic_id, self.rebuilt
-        )
+        return settle_topic_id(self._file_system, directory, name, known.facts, self.rebuilt)
 
     def _take_cleaned(self, known: CheckpointedOffsets) -> None:
         """Restores the progress of compaction. If a log has become shorter than that, compaction begins again."""
@@ -417,7 +433,7 @@ class LogManager:
         if is_void:  # before the log grows past that offset again, with records that were never compacted
             self.checkpointer.files.forget_cleaned()
 
-    def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: list[TopicPartition]) -> None:
+    def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: dict[TopicPartition, str]) -> None:
         """Rule 19: a marker promises that the logs are as the checkpoints say, and that recovery did not cut them.
 
         If that is not so, the last stop counts as unclean. Then the controller removes this broker from every ISR, and
@@ -530,18 +546,6 @@ class LogManager:
             logger.error("shutdown_not_clean folder=%s error=%s", self._folder, error)
             return False
         return all_closed
-
-
-def _last_run(of_all: LastRun, known: CheckpointedOffsets, log: FoundLog) -> LastRun:
-    name, facts = log.topic_partition, known.facts.get(log.topic_partition)
-    if not known.is_about(name, log.topic_id):
-        return of_all
-    return of_all._replace(
-        recovery_point=known.recovery_points.get(name, Offset(0)),
-        log_start_offset=known.log_starts.get(name),
-        deleted_below=known.deleted_below.get(name, 0),
-        latest_epoch=None if facts is None else facts.latest_epoch,
-    )
 
 
 def _loaded(

@@ -23,7 +23,7 @@ STRAY_SUFFIX: Final = "-stray"
 _NAME_MAX: Final = 255
 CONTROLLERS_FOLDER: Final = "metadata"
 """The data of the controller in a combined node whose file does not set metadata.log.dir."""
-_PARTITION_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(\d+)")
+_PARTITION_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})")
 _GONE_FOLDER: Final = re.compile(r".+-\d+\.[0-9a-f]{32}(-delete|-stray)")
 _STRAY_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})\.([0-9a-f]{32})-stray")
 _NAMED_FILES: Final = (

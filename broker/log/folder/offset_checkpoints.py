@@ -84,6 +84,7 @@ class OffsetCheckpoints:
         self._checked: CheckpointedOffsets | None = None  # what the checked file holds; None if unknown
         self._checksums: dict[str, int] = {}  # of the files that this process has written
         self.has_checked_file = False  # at the start, if only a damaged one
+        self.is_checked_damaged = False  # at the start
         self.has_any_file = False
         self._on_disk: set[TopicPartition] = set()  # names that are in any of the files
         self._lock = threading.Lock()  # other threads write
@@ -143,6 +144,7 @@ class OffsetCheckpoints:
         except FileNotFoundError:
             self.has_checked_file = False
         except CorruptFileError as error:
+            self.is_checked_damaged = True
             self._rebuilt.note(None, error, "the other checkpoints")
         return {}
 

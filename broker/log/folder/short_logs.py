@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from ....proto.identifiers import Offset, TopicId, TopicPartition
@@ -24,10 +24,10 @@ class ShortLog(NamedTuple):
 
 
 def find_short_logs(
-    logs: LogTable, known: CheckpointedOffsets, set_aside: Iterable[TopicPartition], *, clean: bool
+    logs: LogTable, known: CheckpointedOffsets, set_aside: Mapping[TopicPartition, str], *, clean: bool
 ) -> dict[TopicPartition, ShortLog]:
     """If this finds any, the last stop counts as unclean. Then the controller elects this broker only after it has
-    compared the logs. `set_aside` are the logs that had lost their topic id.
+    compared the logs. `set_aside` has the logs whose folders the start has set aside, and why.
     """
     found = {}
     for log in logs.values():
@@ -40,8 +40,7 @@ def find_short_logs(
         committed = known.committed(name)
         if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
             found[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
-    for name in set_aside:
-        reason = "its folder had lost its topic id, and was set aside"
+    for name, reason in set_aside.items():
         found[name] = ShortLog(reason, None, known.committed(name), drops_records=True)
     for name, short in found.items():
         logger.warning("log_may_be_short partition=%s reason=%s", name, short.reason)

@@ -2,12 +2,14 @@
 
 The file has no checksum. Two witnesses have one: the summaries of the segments in the same folder, and the checkpoint
 of the data folder, which forgets a name before another topic gets it. They count if the file is unreadable, or differs
-from them in one character. A wholly different id was written on purpose, or came with another log's folder.
+from them in one character, or if both agree and the file is that of another topic on this broker. Any other id was
+written on purpose, or came with another log's folder.
 """
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -19,6 +21,7 @@ from ..errors import CorruptFileError
 from ..rebuilt_files import RebuiltFiles
 from ..segments.segment import SUMMARY_SUFFIX
 from ..segments.segment_summary import read_summary
+from .checked_checkpoint import LogFacts
 
 logger = logging.getLogger(__name__)
 
@@ -27,13 +30,17 @@ _RANDOM_BITS_MIN: Final = 24
 
 
 def settle_topic_id(
-    file_system: FileSystem, directory: str, name: TopicPartition, checkpointed: TopicId | None, rebuilt: RebuiltFiles
+    file_system: FileSystem,
+    directory: str,
+    name: TopicPartition,
+    facts: Mapping[TopicPartition, LogFacts],
+    rebuilt: RebuiltFiles,
 ) -> TopicId | None:
     """Returns the topic id of a log, and restores its file if need be; None if nothing shows whose the log is.
 
     :raises OSError: the disk failed.
     """
-    written = None
+    written, checkpointed = None, facts[name].topic_id if name in facts else None
     try:
         written = read_topic_id(file_system, directory)
     except CorruptFileError as error:
@@ -42,7 +49,11 @@ def settle_topic_id(
         return written
     witnesses = (_summarized(file_system, directory), checkpointed)
     right = next((each for each in witnesses if each is not None), None)
-    if right is None or (written is not None and not is_damaged_id(written, right)):
+    if right is None:
+        return written
+    others = (each.topic_id for other, each in facts.items() if other.topic != name.topic)
+    is_misplaced = witnesses == (right, right) and any(each == written for each in others)
+    if written is not None and not is_misplaced and not is_damaged_id(written, right):
         return written
     try:
         restore_topic_id(file_system, directory, right)

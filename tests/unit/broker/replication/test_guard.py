@@ -8,7 +8,6 @@ from collections.abc import Callable
 from uuid import UUID
 
 import pytest
-from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.set_aside import SetAside, SetAsideReason
 from klamm.broker.replication.problems import ProblemKind
@@ -343,8 +342,7 @@ def test_an_ordinary_failover_tells_nobody_and_sets_nothing_aside() -> None:
 async def restart_with_another_topic_id(cluster: ReplicaWorld, number: int) -> None:
     """The log of this broker says that it is of another topic, and so does all that the broker could check it by."""
     log = partition(cluster, number).log
-    log.topic_id = UUID(int=1)
-    write_topic_id(broker(cluster, number).disk, log.directory, log.topic_id)
+    log.restore_topic_id(UUID(int=1))
     await stop(cluster, number)
     await broker(cluster, number).start()
 
@@ -364,6 +362,28 @@ def test_rule_36_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_rep
         assert [span(cluster, number) for number in (1, 2, 3)] == [(0, 5)] * 3
         assert [entry.end_offset for entry in await set_aside(cluster, 1)] == [5]
         assert list(problems(cluster, 1)) == [ProblemKind.SET_ASIDE]
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
+def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replicas: tuple[int, ...]) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await created(cluster, replicas=replicas)
+        await write(cluster, 1, 5)
+        disk, folder = broker(cluster, 1).disk, partition(cluster, 1).log.directory
+        await stop(cluster, *reversed(replicas))
+        disk.replace(folder, folder.removesuffix("-0") + ".old-0")
+        await broker(cluster, 1).start()
+        await asyncio.sleep(60)
+        assert replica(cluster, 1) is None and await set_aside(cluster, 1) == []
+        assert "rename the folder" in problems(cluster, 1)[ProblemKind.CONFLICT]
+        for number in replicas[1:]:
+            await broker(cluster, number).start()
+        if replicas[1:]:
+            await in_sync(cluster)
+            assert span(cluster, 1) == (0, 5) and disk.is_folder(folder)
+            assert [entry.end_offset for entry in await set_aside(cluster, 1)] == [5]
 
     simulated(test)
 
