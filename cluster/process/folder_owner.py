@@ -46,7 +46,10 @@ class Files(Protocol):
 def parse_meta_properties(text: str) -> dict[str, str]:
     """Returns the lines of the file by key, without comments. :raises ValueError: a line has no value."""
     lines = (line.strip() for line in text.splitlines())
-    return dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
+    entries = [line.partition("=") for line in lines if line and not line.startswith("#")]
+    if not all(sign for _, sign, _ in entries):
+        raise ValueError("a line lacks the form key=value")
+    return {key: value for key, _, value in entries}
 
 
 def is_klamms(meta_properties: str) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from klamm.cluster.process.folder_owner import describe_kafka, describe_other_owner, is_klamms
+from klamm.cluster.process.folder_owner import describe_kafka, describe_other_owner, is_klamms, parse_meta_properties
 
 DIRECTORY = "directory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
 OLDER_KLAMM = f"#\nversion=1\nnode.id=1\n{DIRECTORY}cluster.id=Some22CharactersOfIdAA\n"
@@ -84,3 +84,8 @@ def test_a_new_folder_inside_that_of_an_apache_kafka_is_kafkas(tmp_path: Path) -
 
 def test_a_folder_that_is_not_there_has_no_owner(tmp_path: Path) -> None:
     assert describe_other_owner(Disk(), str(tmp_path / "missing")) is None
+
+
+def test_a_line_without_a_value_is_explained() -> None:
+    with pytest.raises(ValueError, match="a line lacks the form key=value"):
+        parse_meta_properties(f"{KLAMM}junk\n")
