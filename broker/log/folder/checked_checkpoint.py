@@ -25,6 +25,7 @@ class LogFacts(NamedTuple):
     topic_id: TopicId
     missing_up_to: Offset  # see `PartitionLog.missing_up_to`
     latest_epoch: EpochEntry | None
+    first_crc: int  # that of the first batch, if it is committed and the log has only one segment; otherwise 0
 
 
 class CheckedLog(NamedTuple):
@@ -44,7 +45,7 @@ def encode_checked_checkpoint(logs: Iterable[tuple[TopicPartition, int, int, int
         epoch, epoch_start = facts.latest_epoch or (-1, -1)
         lines.append(
             f"{topic} {partition} {facts.topic_id.hex} {start} {recovery_point} {high_watermark} {cleaned_to} "
-            f"{facts.missing_up_to} {epoch} {epoch_start}"
+            f"{facts.missing_up_to} {epoch} {epoch_start} {facts.first_crc}"
         )
     return with_checksum(("\n".join(lines) + "\n").encode())
 
@@ -60,11 +61,12 @@ def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicP
             raise CorruptFileError(f"{path} has version {version[:20]!r}; only {_VERSION} is known")
         for line in lines:
             topic, partition, text, *numbers = line.split(" ")
-            start, recovery_point, high_watermark, cleaned_to, missing, epoch, epoch_start = map(
+            start, recovery_point, high_watermark, cleaned_to, missing, epoch, epoch_start, first_crc = map(
                 Offset, map(int, numbers)
             )
             topic_id = topic_ids.get(text) or topic_ids.setdefault(text, UUID(hex=text))
-            facts = LogFacts(topic_id, missing, None if epoch < 0 else EpochEntry(LeaderEpoch(epoch), epoch_start))
+            latest_epoch = None if epoch < 0 else EpochEntry(LeaderEpoch(epoch), epoch_start)
+            facts = LogFacts(topic_id, missing, latest_epoch, first_crc)
             log = CheckedLog(start, recovery_point, high_watermark, cleaned_to, facts)
             found[TopicPartition(topic, int(partition))] = log
     except ValueError as error:

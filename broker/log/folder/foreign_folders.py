@@ -5,6 +5,7 @@ aside, and the replicas of their names count as lost.
 
     evidence                                                          when it is there
     all summaries name another partition                              a segment was rolled, or the log was closed
+    the first batch is the one that the checkpoint has for another    both logs had only one segment
     another folder has the same topic id and partition                always
     the log has no summary, and does not end where a clean stop did   the folder is that of an older version
 
@@ -25,9 +26,10 @@ from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..errors import CorruptFileError
 from ..partition_log import PartitionLog
-from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX
+from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import is_damage
 from ..segments.segment_summary import read_summary
+from ..wrong_segment import NO_CRC
 from .names import FoundLog, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 
@@ -51,6 +53,7 @@ class ForeignFolders:
         self._clean = clean
         self._is_older_version = is_older_version
         self._topics: dict[TopicId, str] = {facts.topic_id: name.topic for name, facts in known.facts.items()}
+        self._owners = {(facts.topic_id, facts.first_crc): name for name, facts in known.facts.items()}
         self._confirmed: set[TopicPartition] = set()  # by a summary
         self.lost: dict[TopicPartition, str] = {}
         """The replicas whose folders were set aside, each with a clause that says why."""
@@ -59,7 +62,7 @@ class ForeignFolders:
         """Sets foreign folders aside before any log is loaded, and returns the others."""
         by_id = defaultdict[tuple[TopicId, int], list[FoundLog]](list)
         for each in found:
-            if (foreign := self._by_summaries(each)) is not None:
+            if (foreign := self._by_summaries(each) or self._by_first_batch(each)) is not None:
                 self._set_aside(each.topic_partition, each.directory, foreign)
             else:
                 by_id[each.topic_id, each.topic_partition.partition].append(each)
@@ -90,6 +93,22 @@ class ForeignFolders:
                     owner = TopicPartition(self._topics.get(found.topic_id, name.topic), summary.partition)
                     foreign = _Foreign(owner, f"its folder had the log of {owner}")
         return foreign
+
+    def _by_first_batch(self, found: FoundLog) -> _Foreign | None:
+        """A difference alone proves nothing: compaction, or an unclean election, may have come after the checkpoint."""
+        name, facts = found.topic_partition, self._known.facts.get(found.topic_partition)
+        if name in self._confirmed or facts is None or facts.topic_id != found.topic_id or facts.first_crc == NO_CRC:
+            return None
+        files = self._file_system.list_folder(found.directory)
+        bases = (offset_named(file.removesuffix(LOG_SUFFIX)) for file in files if file.endswith(LOG_SUFFIX))
+        start = self._known.log_starts[name]
+        base_offset = max((base for base in bases if base is not None and base <= start), default=start)
+        crc = self._first_crc(f"{found.directory}/{file_name(base_offset, LOG_SUFFIX)}")
+        # One bit may have been flipped when the checkpoint was written, and repaired since.
+        if crc is None or crc == NO_CRC or (crc ^ facts.first_crc).bit_count() <= 1:
+            return None
+        owner = self._owners.get((found.topic_id, crc))
+        return None if owner is None else _Foreign(owner, f"its folder had the log of {owner}")
 
     def _first_crc(self, path: str) -> int | None:
         try:

@@ -183,6 +183,45 @@ def test_rule_40_the_folder_of_another_partition_is_set_aside(stop: str, sources
     assert strays(disk) == {source: ENDS[source] for source in sources.values()}
 
 
+def killed_with_one_segment_each(values: tuple[bytes, bytes], *, committed: int = 1) -> LogManager:
+    """No summary tells the two partitions apart. Partition 0 has this high watermark."""
+    manager = opened(FakeFileSystem())
+    run_in_line(manager.note_registered(BrokerEpoch(7)))
+    manager.logs.high_watermark_of = lambda key: Offset(1 if key.partition else committed)
+    for number, value in enumerate(values):
+        append(log_of(manager, f"pay-{number}"), value)
+    manager.checkpointer.write()
+    return manager
+
+
+def crashed(manager: LogManager) -> FakeFileSystem:
+    disk = log_of(manager, "pay-0").storage.file_system
+    assert isinstance(disk, FakeFileSystem)
+    disk.crash()
+    return disk
+
+
+@pytest.mark.parametrize("sources", [{"pay-0": "pay-1"}, {"pay-0": "pay-1", "pay-1": "pay-0"}])
+def test_rule_40_the_checkpoint_tells_logs_without_a_summary_apart(sources: dict[str, str]) -> None:
+    disk = crashed(killed_with_one_segment_each((b"pay-0", b"pay-1")))
+    copy_folders(disk, sources)
+    manager = opened(disk)
+    assert (log_of(manager, "pay-0").log_end_offset, vouches(manager)) == (0, False)
+    assert strays(disk) == dict.fromkeys(sources.values(), 1)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_partitions_may_begin_with_the_same_batch(is_replaced: bool) -> None:
+    manager = killed_with_one_segment_each((b"other" if is_replaced else b"same", b"same"), committed=1 - is_replaced)
+    if is_replaced:
+        log_of(manager, "pay-0").truncate_to(Offset(0))
+        append(log_of(manager, "pay-0"), b"same")
+    disk = crashed(manager)
+    again = opened(disk)
+    assert content(log_of(again, "pay-0")) == content(log_of(again, "pay-1"))
+    assert vouches(again) and not strays(disk)
+
+
 def test_rule_40_a_log_without_summaries_that_has_grown_since_the_clean_stop_is_set_aside() -> None:
     disk = stopped("older")
     copy_folders(disk, {"pay-0": "pay-1"})
