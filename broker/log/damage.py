@@ -74,7 +74,6 @@ class LogDamage:
         self.aborts_unknown: tuple[int, int] | None = None
         self.unrepairable: frozenset[DamagedRange] = frozenset()  # every other replica has said that it lacks these
         self.on_found: Callable[[], None] | None = None
-        self.removed_below: Callable[[], int] = lambda: 0  # see `RemovalMarks`
         self._differing: list[Segment] = []
         self._saved = b""
 
@@ -175,7 +174,7 @@ class LogDamage:
         status = self._storage.file_system.status(segment.path)
         if status is not None and (
             other_first_batch(segment, summary, status.size) is not None
-            or is_older_version(segment, summary, status.size, self.removed_below)
+            or is_older_version(segment, summary, status.size, self._gaps.cleaned_by)
         ):
             set_file_aside(self._storage, segment, summary)
             self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])

@@ -100,7 +100,6 @@ class PartitionLog:
         self.removal_marks = RemovalMarks(storage.file_system, storage.directory)
         if parts.gaps.allowed:
             self.removal_marks.load(self.cleaned_by)
-        self.damage.removed_below = lambda: self.removal_marks.removed_below
         self.uncleanable: str | None = None  # why compaction skips this log until the next start
         # Writes what a restart must know about this log. Blocks.
         self.checkpoint_now: Callable[[PartitionLog], None] | None = None

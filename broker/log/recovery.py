@@ -40,7 +40,6 @@ from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
 from .rebuilt_files import RebuiltFiles
-from .removal_marks import RemovalMarks
 from .segment_recovery import ScannedSegment, SegmentRecovery
 from .segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from .segments.descriptor_pool import DescriptorPool
@@ -388,17 +387,12 @@ class _Loader:
                 return False
             if other is not None and segment.size == summary.size:
                 return True
-            return following is not None and is_older_version(segment, summary, segment.size, self._removed_below)
+            return following is not None and is_older_version(segment, summary, segment.size, self._gaps.cleaned_by)
         if other is None or not summary.epochs or summary.epochs[0].start_offset > other.last_offset:
             return False
         # Logs with the same leader epoch at an offset have the same batch there (rule 2).
         noted = None if self._checkpoint is None else self._checkpoint.epoch_for_offset(other.last_offset)
         return summary.epochs[0].epoch in (other.partition_leader_epoch, noted)
-
-    def _removed_below(self) -> int:
-        marks = RemovalMarks(self._file_system, self._place.directory)
-        marks.load(self._gaps.cleaned_by)
-        return marks.removed_below
 
     def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None) -> None:
         """The snapshot of the same name may have come with it."""

@@ -1,15 +1,14 @@
 """Notices a segment file whose batches are whole, but are not those that its summary describes (rule 40).
 
-It has come from another partition, or it is an older version of a compacted segment: that has records whose tombstones
-and markers may be gone by now. No check of a batch can find either. The file is set aside, and an empty one takes its
-place, which is a damaged range like any other (rule 39).
+It has come from another partition, or it is an older version of a compacted segment: that has records which compaction
+would not look at again, and would outlast their tombstones. No check of a batch can find either. The file is set
+aside, and an empty one takes its place, which is a damaged range like any other (rule 39).
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable
 from typing import Final
 
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
@@ -42,11 +41,11 @@ def other_first_batch(segment: Segment, summary: SegmentSummary, size: int) -> R
     return header if scan.is_whole(0, segment.base_offset) else None
 
 
-def is_older_version(segment: Segment, summary: SegmentSummary, size: int, removed_below: Callable[[], int]) -> bool:
-    """True if a file of `size` bytes may be from before the compaction that the summary describes, and tombstones or
-    markers are gone that it may need. A file that was cut between two batches looks the same.
+def is_older_version(segment: Segment, summary: SegmentSummary, size: int, cleaned_by: int) -> bool:
+    """True if a file of `size` bytes may be from before the compaction that the summary describes. No compaction
+    has looked past `cleaned_by`. A file that was cut between two batches looks the same.
     """
-    if size in (0, summary.size) or removed_below() <= segment.base_offset:
+    if size in (0, summary.size) or cleaned_by <= segment.base_offset:
         return False
     position, end_offset = 0, segment.base_offset
     while len(data := segment.pread_if_possible(position, HEADER_SIZE)) == HEADER_SIZE:

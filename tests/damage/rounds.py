@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import tempfile
 import time
@@ -104,8 +105,18 @@ class Rounds:
         if not poll(lambda: not trouble(), deadline=time.monotonic() + WAIT_SECONDS_MAX) and (words := trouble()):
             raise BrokenPromise(f"after {WAIT_SECONDS_MAX} s: {words}")
 
+    def _restart_if_told_to(self) -> None:
+        """A log fails if its files vanish in the middle of a change. The status then asks for a restart."""
+        for problem in self._cluster.describe().problems:
+            if found := re.search(r"on broker-(\d+): The log has failed", problem):
+                self._say(f"broker {found[1]}: restarted, because the status says: {problem}")
+                self._cluster.restart(int(found[1]))
+                return
+
     def _what_verify_finds(self) -> str:
         verification = asyncio.run(verify(bootstrap_servers=self._cluster.bootstrap_servers))
+        if not verification.ok:
+            self._restart_if_told_to()
         return "" if verification.ok else f"klamm verify finds {verification.to_json()}"
 
     def _unequal_logs(self) -> str:

@@ -586,7 +586,10 @@ class Segment:
         """Changes the suffix of the files, the log file last; files of the log have "". Open files stay open."""
         for index, kind in ((self.offset_index, INDEX_SUFFIX), (self.time_index, TIME_INDEX_SUFFIX)):
             path = self._path(kind + suffix)
-            self._file_system.replace(index.path, path)
+            try:
+                self._file_system.replace(index.path, path)
+            except FileNotFoundError:  # it is rebuilt when it is needed, and an older one must not pass for it
+                remove_if_present(self._file_system, path)
             index.path = path
         path = self._path(LOG_SUFFIX + suffix)
         self._file_system.replace(self.path, path)

@@ -24,6 +24,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.scrub import check_files, scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
+from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches
@@ -415,10 +416,7 @@ def test_rule_40_the_summary_of_another_log_vouches_for_nothing(whose: dict[str,
 
 
 @pytest.mark.parametrize("is_running", [False, True])
-@pytest.mark.parametrize("has_removed", [False, True])
-def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(
-    is_running: bool, has_removed: bool
-) -> None:
+def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(is_running: bool) -> None:
     disk = stopped("clean")
     manager, older = opened(disk), disk.contents()
     log = manager.logs[COMPACTED_KEY]
@@ -427,7 +425,6 @@ def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_
         append_keyed(log, (b"%d" % number, b"y" * 200), epoch=9)
     run_in_line(log.flush())
     assert run_in_line(manager.cleaner.clean_filthiest())
-    log.removal_marks.note_removed(log.cleaned_to * has_removed)
     path, following = segments_of(disk, "c")[:2]
     assert older[path] != disk.contents()[path]
     if not is_running:
@@ -435,10 +432,26 @@ def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_
     disk.overwrite(path, older[path])
     log = log if is_running else opened(disk).logs[COMPACTED_KEY]
     check_files(log)
-    if has_removed:
-        assert (ranges(log), set_aside(disk)) == ([(0, base_of(following))], [older[path]])
-    elif not is_running:  # its records are all right: every tombstone is still there
-        assert not set_aside(disk)
+    assert (ranges(log), set_aside(disk)) == ([(0, base_of(following))], [older[path]])
+
+
+@pytest.mark.parametrize("suffix", [".index.swap", ".timeindex.swap"])
+def test_rule_40_compaction_goes_on_without_an_index_that_somebody_has_deleted(
+    suffix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def compacted(disk: FakeFileSystem) -> list[object]:
+        manager = opened(disk)
+        manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+        assert run_in_line(manager.cleaner.clean_filthiest())
+        return served(manager)
+
+    def switch_after_deletion(swap: SegmentSwap) -> list[str]:
+        disk.overwrite(swap.new.path.replace(".log.swap", suffix), None)
+        return switch(swap)
+
+    expected, disk, switch = compacted(stopped("clean")), stopped("clean"), SegmentSwap.switch
+    monkeypatch.setattr(SegmentSwap, "switch", switch_after_deletion)
+    assert compacted(disk) == expected
 
 
 @pytest.mark.parametrize("stop", STOPS)
