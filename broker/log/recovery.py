@@ -26,7 +26,7 @@ from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_i
 from ...proto.identifiers import Offset, TopicId, TopicPartition
 from ...proto.records.batch import HEADER_SIZE, parse_header
 from .aborted_transactions import AbortedTransactions
-from .checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, write_topic_id
+from .checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, write_topic_id
 from .damage import DamagedRange, FoundDamage
 from .epoch_cache import EpochCache, EpochEntry
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
@@ -330,6 +330,8 @@ class _Loader:
                 continue
             if following is None and segment.summary is not None and segment.summary.size == segment.size:
                 following = segment.summary.end_offset
+            elif following is None and self._last_run.clean and DAMAGE_FILE in self._names and segment.size:
+                following = self._end_of_damaged(segment)
             found = self._recovery.recover(segment, following)
             segment.remove_summary(even_if_unknown=self._has(segment.summary_path))
             self._scanned[segment.base_offset] = found
@@ -352,6 +354,12 @@ class _Loader:
             if segment.base_offset in self._scanned:
                 segment.maybe_write_indexes(final=True)
         return epochs
+
+    def _end_of_damaged(self, segment: Segment) -> int | None:
+        """A last segment with known damage has no summary. If that damage is at its end, the clean stop tells where."""
+        *_, last = self._recovery.scan_of(segment, None).run()
+        end_offset = self._last_run.recovery_point
+        return end_offset if isinstance(last, DamagedRange) and last.first_offset < end_offset else None
 
     def _own_summary(self, segment: Segment, following: int | None) -> SegmentSummary | CorruptFileError:
         """Returns the summary of a segment, or what is wrong with it. A file that is not this segment is set aside."""

@@ -563,6 +563,16 @@ def test_rule_40_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byt
         disk.crash()
 
 
+def test_rule_39_a_last_batch_that_waits_for_a_repair_keeps_its_offsets_over_a_clean_restart() -> None:
+    disk, path, size = with_unsynced_batches("killed")
+    manager = opened(disk)
+    disk.flip_bit(path, 8 * (9 * size + 70))
+    run_in_line(scrub_log(manager.logs[KEY]))
+    assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    log = opened(disk).logs[KEY]
+    assert (ranges(log), log.log_end_offset) == ([(9, 10)], 10)
+
+
 def set_aside(disk: FakeFileSystem) -> list[bytes]:
     return [data for path, data in sorted(disk.contents().items()) if "-stray/" in path and path.endswith(".log")]
 
