@@ -124,6 +124,7 @@ class _Logs:
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
         hooks.after(LogManager, "_load", self._loaded)
+        hooks.after(LogManager, "note_registered", lambda *_: self._oracles.commits.registered(current_node_id()))
         hooks.around(LogManager, "delete", self._delete)
         hooks.around(LogManager, "set_aside", self._set_aside)
         oracles.compactions.listen(hooks)
@@ -211,6 +212,7 @@ class _Logs:
     def _loaded(self, _: None, manager: LogManager, *__: Any) -> None:
         oracles = self._oracles
         node = oracles.world.brokers[current_node_id()]
+        oracles.commits.started(node.broker_id)
         for partition, log in manager.logs.items():
             if oracles.durability is not None and oracles.durability.loaded(node, partition, log):
                 continue
