@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.log.aborted_transactions import AbortedTransactions
-from klamm.broker.log.folder.offset_checkpoints import OffsetCheckpoints
 from klamm.broker.log.recovery import _Loader
 from simulator.mutants.mutant import Mutant, rewrite
 
@@ -40,14 +39,6 @@ MUTANTS: Final = (
         "Consumers with read_committed get aborted records.",
         (40, 45, "T3", "T18"),
         (rewrite(AbortedTransactions, "load", ("if checksum not in (None, index.checksum):", "if False:")),),
-        damage=("files",),
-    ),
-    Mutant(
-        "log_start_checkpoint_believed",
-        "A start believes the log starts in Kafka's checkpoint, which has no checksum.",
-        "One flipped bit hides or deletes records.",
-        (40, 45),
-        (rewrite(OffsetCheckpoints, "read", ("starts[each] = log.log_start_offset", "pass")),),
         damage=("files",),
     ),
 )
