@@ -226,6 +226,8 @@ class _Logs:
             oracles.log_oracle.loaded(
                 node.broker_id, partition, found, log.log_end_offset, whole=whole, damaged=damaged
             )
+            if oracles.durability is not None and oracles.durability.is_short(node.broker_id, partition):
+                oracles.logs.of(node.broker_id, partition).intact = False  # another start brings nothing back
             if not damaged:
                 oracles.check_epochs(log, partition)
         for partition, known in oracles.logs.on(node.broker_id):

@@ -198,6 +198,10 @@ class DurabilityOracle:
         oracles.logs.of(broker_id, key).intact = False
         self._short.add((broker_id, key))
 
+    def is_short(self, broker_id: int, key: TopicIdPartition) -> bool:
+        """True from `shortened` until the replica is in sync again."""
+        return (broker_id, key) in self._short
+
     def _look_at(self, name: str, state: PartitionImage) -> None:
         key, decay = state.topic_id_partition, self._oracles.decay
         for node in self._world.brokers.values():
