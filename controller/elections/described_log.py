@@ -26,6 +26,7 @@ class DescribedLog(NamedTuple):
     log_end_offset: int
     high_watermark: int
     gaps_end_offset: int = 0  # below it, compaction may have hidden where an epoch began
+    missing_up_to: int = 0  # the high watermark that it had before it lost its end; 0: it knows of no loss
 
     @classmethod
     def from_message(cls, log: ReplicaLog) -> DescribedLog:
@@ -34,8 +35,9 @@ class DescribedLog(NamedTuple):
         start, end = log.log_start_offset, log.log_end_offset
         newest = epochs[-1] if epochs else NONE_ID
         count = min(len(epochs), len(starts) if start == end else bisect_left(starts, end))
+        committed = min(log.high_watermark, end)
         return cls(
-            epochs[:count], starts[:count], newest, start, end, min(log.high_watermark, end), log.gaps_end_offset
+            epochs[:count], starts[:count], newest, start, end, committed, log.gaps_end_offset, log.missing_up_to
         )
 
     @property

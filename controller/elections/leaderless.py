@@ -105,7 +105,7 @@ class Leaderless:
         agreed = {
             each: log.log_end_offset if log.tip == best.tip else best.agrees_until(log) for each, log in logs.items()
         }
-        committed = max(min(log.high_watermark, agreed[replica]) for replica, log in logs.items())
+        committed = max(max(min(log.high_watermark, agreed[each]), log.missing_up_to) for each, log in logs.items())
         whole = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
         last = partition.last_known_leader
         if last in whole and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:

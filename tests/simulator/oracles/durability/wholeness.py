@@ -12,6 +12,7 @@ from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.copies import segments_of
+from simulator.ledger import Place
 from simulator.oracles.durability.auditor import read
 from simulator.oracles.sight import problems_of, replicas
 from simulator.worlds.cluster import BrokerNode
@@ -56,7 +57,10 @@ class Wholeness:
         }
         for each in self._world.nodes:
             for problem in problems_of(each):
-                if is_fault(problem.kind) and (problem.topic, problem.partition) not in given_up:
+                place = Place(problem.topic, problem.partition)
+                if problem.kind == ProblemKind.RECORDS_LOST and place in self._world.ledger.chosen:
+                    continue  # the operator has chosen the side that lacks them
+                if is_fault(problem.kind) and place not in given_up:
                     kind = ProblemKind.Name(problem.kind)
                     return f"{each.name} reports {kind} of {problem.topic}-{problem.partition}: {problem.message}"
         for node, state in hosted:

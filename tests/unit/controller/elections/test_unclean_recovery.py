@@ -169,6 +169,18 @@ def test_rule_37_without_a_whole_replica_one_that_is_still_stopping_is_waited_fo
     assert scene.state == (3, [3])
 
 
+def test_rule_37_the_high_watermark_of_a_log_that_has_lost_its_end_gives_an_old_copy_away() -> None:
+    scene, short = Scene().stop(1, 2, 3), log_of(5, hw=5)
+    short.missing_up_to = 9
+    scene.start({1: short}, vouched=False)
+    scene.start({2: log_of(5, hw=5)})
+    scene.wait(10 * TIMEOUT_MS)
+    assert scene.state == (None, [])
+    assert "Start broker 3" in scene.status
+    scene.start({3: log_of(9)})
+    assert scene.state == (3, [3])
+
+
 def test_a_better_log_that_has_answered_and_died_is_waited_for() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(9, hw=9)})
