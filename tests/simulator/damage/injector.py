@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatch
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.log.errors import LogDirectoryError
@@ -181,7 +182,18 @@ class Injector:
             if any(known.is_needed(record, left) for record in self.held(node, name, state) - left):
                 return False
             if known.is_compacted:
-                lost = known.accounted_for(before, name) - known.accounted_for(after, name)
+                # A segment from before a compaction is of no use among newer ones: it may bring deleted keys back.
+                outdated = [
+                    path
+                    for path, content in changes.items()
+                    if len(changes) == 1 and content and not before.get(path, b"").startswith(content)
+                    if not known.scan(content).garbage_before
+                ]
+                usable = {path: content for path, content in after.items() if path not in outdated}
+                lost = known.accounted_for(before, name) - known.accounted_for(usable, name)
+                for path, following in pairwise(segments_of(before, name)):
+                    if path in outdated:  # it may have ended with a gap
+                        lost.update(range(int(path[-24:-4]), int(following[-24:-4])))
                 for other in self._others(node, state):
                     lost -= known.accounted_for(other.disk.contents(), name)
                 if any(offset >= known.deleted_below for offset in lost):
