@@ -296,7 +296,9 @@ class PartitionChange:
         return leader
 
     def _fit_leader(self, target: _Target, active: AbstractSet[BrokerId]) -> BrokerId | None:
-        eligible = target.isr or [each for each in target.eligible_leader_replicas if not self._must_be_compared(each)]
+        eligible = target.isr or [
+            each for each in target.eligible_leader_replicas if not self._must_be_compared(each, target)
+        ]
         current = self.partition.leader if self.comparison is None else BrokerId(self.comparison.isr[0])
         if current is not None and current in eligible and current in active:
             preferred = target.replicas[0]
@@ -308,8 +310,9 @@ class PartitionChange:
                 return replica
         return None
 
-    def _must_be_compared(self, replica: BrokerId) -> bool:
-        return self.version >= LOGS_COMPARED and self.live.must_be_compared(replica, self.partition)
+    def _must_be_compared(self, replica: BrokerId, target: _Target) -> bool:
+        is_alone = len(target.replicas) == 1  # as after a cancelled reassignment
+        return self.version >= LOGS_COMPARED and not is_alone and self.live.must_be_compared(replica, self.partition)
 
     def _elect_unclean(self, target: _Target) -> None:
         active = [replica for replica in target.replicas if replica in self.live.active]

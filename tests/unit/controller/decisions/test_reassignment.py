@@ -197,3 +197,15 @@ def test_a_partition_named_twice_and_a_cancellation_with_replicas() -> None:
     command = pb.AlterPartitionReassignmentsCommand(partitions=[entry])
     outcomes = cluster.run(alter_partition_reassignments=command).response.alter_partition_reassignments.partitions
     assert [outcome.error_code for outcome in outcomes] == [ErrorCode.INVALID_REQUEST]
+
+
+def test_the_only_replica_leads_again_when_its_move_is_cancelled_after_a_restart() -> None:
+    """It describes its log to nobody, so it must not wait for a comparison."""
+    cluster = cluster_of(1, 2)
+    cluster.create_topic("a", assignments=[[1]])
+    cluster.reassign("a", 0, [2])
+    cluster.register(1, previous_epoch=cluster.epoch(1))
+    cluster.unfence(1)
+    assert cluster.partition("a").leader is None
+    assert cluster.reassign("a", 0, None).error_code == 0
+    assert cluster.partition("a").leader == 1
