@@ -112,8 +112,12 @@ async def one_of(message: Any) -> AsyncIterator[Any]:
     yield message
 
 
-async def every_call(channel: grpc.aio.Channel, node_id: int) -> list[str]:
-    """Makes each kind of call in a node's name, and returns how they ended."""
+async def every_call(channel: grpc.aio.Channel, node_id: int, *, writes: bool = True) -> list[str]:
+    """Makes each kind of call in a node's name, and returns how they ended.
+
+    A caller that is refused before its first message must not write to streams: gRPC may lose the status then
+    (findings/grpcio-aio-hides-the-status.sh).
+    """
     register = Command()
     register.register_broker.broker_id = node_id
     controller: Any = ControllerStub(channel)
@@ -123,14 +127,15 @@ async def every_call(channel: grpc.aio.Channel, node_id: int) -> list[str]:
 
     async def replicate() -> None:
         call: Any = ReplicationStub(channel).Replicate()  # type: ignore[call-arg]
-        await call.write(ReplicaFetchRequest(broker_id=node_id))
+        if writes:
+            await call.write(ReplicaFetchRequest(broker_id=node_id))
         await first(call)
         await call.done_writing()
 
     calls: list[Callable[[], Awaitable[Any]]] = [
         lambda: controller.Submit(register),
         lambda: first(controller.FollowMetadata(FollowMetadataRequest(broker_id=node_id))),
-        lambda: first(controller.BrokerSession(one_of(BrokerHeartbeat(broker_id=node_id)))),
+        lambda: first(controller.BrokerSession(one_of(BrokerHeartbeat(broker_id=node_id)) if writes else None)),
         replicate,
     ]
     ended = []
@@ -183,13 +188,13 @@ def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
                 key, chain = (None, None) if key_store is None else (key_store, key_store)
                 credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, key, chain)
                 async with grpc.aio.secure_channel(address, credentials) as channel:
-                    assert await every_call(channel, 2) == ["UNAVAILABLE"] * 4
+                    assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
             async with channels.controller_channel(address) as channel:
-                assert await every_call(channel, 2) == ["UNAVAILABLE"] * 4
+                assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
             client = OLD_CA.issue("alice")  # of the same authority, but no node
             credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, client, client)
             async with grpc.aio.secure_channel(address, credentials) as channel:
-                assert await every_call(channel, 2) == ["PERMISSION_DENIED"] * 4
+                assert await every_call(channel, 2, writes=False) == ["PERMISSION_DENIED"] * 4
                 unread: Any = channel.stream_unary("/klamm.v1.Controller/Submit")()
                 async with asyncio.timeout(20):  # it must not wait for a request, which could be large
                     assert await unread.code() is grpc.StatusCode.PERMISSION_DENIED
@@ -236,7 +241,7 @@ def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: p
             for node in (refused, refuses):
                 async with channels.controller_channel(address, node.network()) as channel:
                     for _ in range(3):
-                        assert await every_call(channel, 2) == ["UNAVAILABLE"] * 4
+                        assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
         finally:
             await server.stop(None)
 
@@ -314,7 +319,7 @@ def test_calls_go_on_while_certificates_and_their_authority_are_exchanged(tmp_pa
             async with grpc.aio.secure_channel(
                 address, grpc.ssl_channel_credentials(NEW_CA.certificate, old, old)
             ) as late:
-                assert await every_call(late, 2) == ["UNAVAILABLE"] * 4
+                assert await every_call(late, 2, writes=False) == ["UNAVAILABLE"] * 4
         finally:
             done = True
             await asyncio.gather(*workers, return_exceptions=True)
