@@ -66,16 +66,17 @@ class ConfluentClient:
                 "session.timeout.ms": str(SESSION_TIMEOUT_MS),
                 "heartbeat.interval.ms": str(HEARTBEAT_INTERVAL_MS),
             }
-        self._consumer = Consumer(
-            {
-                **common,
-                **group,
-                "debug": "topic",
-                "auto.offset.reset": "earliest",
-                "enable.auto.commit": False,
-                "fetch.wait.max.ms": 200,
-            }
-        )
+        self._consumer_settings = {
+            **common,
+            **group,
+            "debug": "topic",
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+            "fetch.wait.max.ms": 200,
+        }
+        self._consumer = Consumer(self._consumer_settings)
+        self._has_subscribed = False
+        self._leaving: list[threading.Thread] = []  # each closes a consumer that was replaced
         self._result: PollResult | None = None
         self._assigned_by_hand = False
         self._closed = threading.Event()
@@ -121,7 +122,8 @@ class ConfluentClient:
     def assign(self, positions: Mapping[Spot, int]) -> None:
         """As `Client.assign`."""
         try:
-            self._consumer.unsubscribe()
+            if self._has_subscribed:
+                self._replace_consumer()
             self._consumer.assign([TopicPartition(*spot, offset) for spot, offset in positions.items()])
             self._assigned_by_hand = True
         except (KafkaException, RuntimeError) as error:
@@ -133,6 +135,7 @@ class ConfluentClient:
             if self._assigned_by_hand:  # what a group has assigned is not ours to remove
                 self._consumer.unassign()
                 self._assigned_by_hand = False
+            self._has_subscribed = True
             self._consumer.subscribe(
                 list(topics), on_assign=self._assigned, on_revoke=self._revoked, on_lost=self._revoked
             )
@@ -172,10 +175,19 @@ class ConfluentClient:
             self._consumer.close()
         except (KafkaException, RuntimeError) as error:
             raise ClientError("unknown", str(error)) from error
+        for thread in self._leaving:
+            thread.join(RESPONSE_SECONDS_MAX)
         if self._fatal_error is not None:  # no fault of a campaign is a reason for that
             raise ClientError("unknown", f"the producer has stopped for good: {self._fatal_error}")
         if left:
             raise ClientError("unknown", f"{left} records were not delivered")
+
+    def _replace_consumer(self) -> None:
+        """An offset that was looked up for the group's assignment can arrive later, and replace one that is assigned
+        by hand (findings/librdkafka-reset-overrides-assigned-offset.sh, and issue 5345 of confluentinc/librdkafka)."""
+        old, self._consumer, self._has_subscribed = self._consumer, Consumer(self._consumer_settings), False
+        self._leaving.append(threading.Thread(target=old.close, daemon=True))  # it may wait for a dead coordinator
+        self._leaving[-1].start()
 
     def _report(self) -> None:
         while not self._closed.is_set():
@@ -184,11 +196,13 @@ class ConfluentClient:
             except (KafkaException, SystemError) as error:  # the latter if it strikes before a delivery report
                 self._fatal_error = error.__cause__ or error
 
-    def _assigned(self, _: Any, partitions: Sequence[TopicPartition]) -> None:
-        self._note((), partitions)
+    def _assigned(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        if consumer is self._consumer:
+            self._note((), partitions)
 
-    def _revoked(self, _: Any, partitions: Sequence[TopicPartition]) -> None:
-        self._note(partitions, ())
+    def _revoked(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        if consumer is self._consumer:
+            self._note(partitions, ())
 
     def _note(self, revoked: Sequence[TopicPartition], assigned: Sequence[TopicPartition]) -> None:
         if self._result is not None:
