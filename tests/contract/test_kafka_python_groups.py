@@ -77,7 +77,7 @@ def test_assignors(members: Members, assignor: type) -> None:
     poll_all_until(both, lambda: each_has_one(*both))
 
 
-def test_static_member_comes_back_without_a_rebalance(members: Members, name: str) -> None:
+def test_static_member_comes_back_without_a_rebalance(members: Members, servers: str, name: str) -> None:
     first = members.join(group_instance_id="one")
     second = members.join(group_instance_id="two")
     poll_all_until([first, second], lambda: each_has_one(first, second))
@@ -85,7 +85,11 @@ def test_static_member_comes_back_without_a_rebalance(members: Members, name: st
     before = generation(second)
     first.close()  # a static member does not leave
     again = members.join(group_instance_id="one")
-    poll_all_until([again, second], lambda: again.assignment() == had)
+    # In one poll: kafka-python throws away a join that is answered between two, and a leader's second join rebalances.
+    produce_to_both(servers, name, b"1")
+    assert again.poll(timeout_ms=30_000)
+    assert again.assignment() == had
+    assert generation(again) == before
     assert generation(second) == before
 
 
