@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import Consumer as ConfluentConsumer
 from confluent_kafka import Producer as ConfluentProducer
 from confluent_kafka import TopicPartition as ConfluentPartition
-from contract.kafka_clients import read, read_confluent
+from contract.kafka_clients import YESTERDAY_MS, read, read_confluent
 from harness.metadata_everywhere import wait_until_known_everywhere
 from kafka import KafkaConsumer
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
@@ -22,14 +22,14 @@ def test_from_grpc_to_kafka(klamm_cluster: LocalCluster, name: str, compression:
     chosen = None if compression == "none" else compression
     with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers, compression_type=chosen) as producer:
         for number in range(COUNT):
-            producer.send(name, b"%d" % number, key=b"k", headers=[("h", b"1")], timestamp_ms=1_700_000_000_000)
+            producer.send(name, b"%d" % number, key=b"k", headers=[("h", b"1")], timestamp_ms=YESTERDAY_MS)
     servers = klamm_cluster.kafka_bootstrap_servers
     wanted = [b"%d" % number for number in range(COUNT)]
     reader = KafkaConsumer(name, bootstrap_servers=servers, auto_offset_reset="earliest")
     records = read(reader, COUNT)
     reader.close()
     assert [record.value for record in records] == wanted
-    assert (records[0].key, records[0].timestamp, list(records[0].headers)) == (b"k", 1_700_000_000_000, [("h", b"1")])
+    assert (records[0].key, records[0].timestamp, list(records[0].headers)) == (b"k", YESTERDAY_MS, [("h", b"1")])
     confluent = ConfluentConsumer({"bootstrap.servers": servers, "group.id": name})
     confluent.assign([ConfluentPartition(name, 0, 0)])
     assert [message.value() for message in read_confluent(confluent, COUNT)] == wanted
@@ -41,14 +41,14 @@ def test_from_kafka_to_grpc(klamm_cluster: LocalCluster, name: str, compression:
     servers = klamm_cluster.kafka_bootstrap_servers
     producer = ConfluentProducer({"bootstrap.servers": servers, "compression.type": compression})
     for number in range(COUNT):
-        producer.produce(name, b"%d" % number, key=b"k", headers={"h": b"1"}, timestamp=1_700_000_000_000)
+        producer.produce(name, b"%d" % number, key=b"k", headers={"h": b"1"}, timestamp=YESTERDAY_MS)
     assert producer.flush(30) == 0
     with Consumer(bootstrap_servers=klamm_cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
         consumer.assign([TopicPartition(name, 0)])
         consumer.seek(TopicPartition(name, 0), 0)
         records = [record for _, record in zip(range(COUNT), consumer, strict=False)]
     assert [record.value for record in records] == [b"%d" % number for number in range(COUNT)]
-    assert (records[0].key, records[0].timestamp, list(records[0].headers)) == (b"k", 1_700_000_000_000, [("h", b"1")])
+    assert (records[0].key, records[0].timestamp, list(records[0].headers)) == (b"k", YESTERDAY_MS, [("h", b"1")])
 
 
 def test_topics_and_committed_offsets_are_the_same_behind_both(cluster: LocalCluster, name: str) -> None:

@@ -20,7 +20,7 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from contract.kafka_clients import create_topic, poll_all_until, read_confluent
+from contract.kafka_clients import YESTERDAY_MS, create_topic, poll_all_until, read_confluent
 from harness.waiting import wait_for
 
 pytestmark = pytest.mark.integration
@@ -70,7 +70,7 @@ def test_delivery_callbacks_and_a_topic_that_comes_to_be(servers: str, name: str
             name,
             key=b"key",
             value=b"%d" % number,
-            timestamp=1_700_000_000_000 + number,
+            timestamp=YESTERDAY_MS + number,
             headers={"header": b"1"},
             on_delivery=lambda error, message: delivered.append((error, message)),
         )
@@ -85,7 +85,7 @@ def test_delivery_callbacks_and_a_topic_that_comes_to_be(servers: str, name: str
     assert values(messages) == list(range(100))
     assert messages[5].key() == b"key"
     assert messages[5].headers() == [("header", b"1")]
-    assert messages[5].timestamp() == (TIMESTAMP_CREATE_TIME, 1_700_000_000_005)
+    assert messages[5].timestamp() == (TIMESTAMP_CREATE_TIME, YESTERDAY_MS + 5)
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip", "snappy", "lz4", "zstd"])
@@ -170,10 +170,10 @@ def test_offsets_for_times_and_latest(three_servers: str, name: str) -> None:
     create_topic(three_servers, name)
     producer = Producer({"bootstrap.servers": three_servers})
     for number in range(10):
-        producer.produce(name, b"%d" % number, timestamp=1_700_000_000_000 + 1_000 * number)
+        producer.produce(name, b"%d" % number, timestamp=YESTERDAY_MS + 1_000 * number)
     producer.flush(30)
     consumer = consumer_of(three_servers, name)
-    asked = [TopicPartition(name, 0, 1_700_000_004_500)]
+    asked = [TopicPartition(name, 0, YESTERDAY_MS + 4_500)]
     assert consumer.offsets_for_times(asked, timeout=10)[0].offset == 5
     consumer.close()
 

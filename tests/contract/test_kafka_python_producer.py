@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from contract.kafka_clients import create_topic, read
+from contract.kafka_clients import YESTERDAY_MS, create_topic, read
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 pytestmark = pytest.mark.integration
@@ -33,8 +33,8 @@ def test_json_to_a_topic_that_comes_to_be_on_first_use(servers: str, name: str) 
 def test_partitions_keys_timestamps_and_headers(servers: str, name: str) -> None:
     create_topic(servers, name, 3)
     producer = KafkaProducer(bootstrap_servers=servers, key_serializer=str.encode, value_serializer=str.encode)
-    sent = producer.send(name, "value", key="key", partition=2, timestamp_ms=1_700_000_000_000, headers=[("h", b"1")])
-    assert (sent.get(timeout=10).partition, sent.get().timestamp) == (2, 1_700_000_000_000)
+    sent = producer.send(name, "value", key="key", partition=2, timestamp_ms=YESTERDAY_MS, headers=[("h", b"1")])
+    assert (sent.get(timeout=10).partition, sent.get().timestamp) == (2, YESTERDAY_MS)
     assert producer.partitions_for(name) == {0, 1, 2}
     assert len({producer.send(name, str(n), key="same").get(timeout=10).partition for n in range(10)}) == 1
     producer.close()
@@ -42,7 +42,7 @@ def test_partitions_keys_timestamps_and_headers(servers: str, name: str) -> None
     consumer.assign([TopicPartition(name, 2)])
     first = read(consumer, 1)[0]
     consumer.close()
-    assert (first.key, first.value, first.timestamp, first.timestamp_type) == (b"key", b"value", 1_700_000_000_000, 0)
+    assert (first.key, first.value, first.timestamp, first.timestamp_type) == (b"key", b"value", YESTERDAY_MS, 0)
     assert list(first.headers) == [("h", b"1")]
 
 
