@@ -375,7 +375,7 @@ def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_lead
         await stop(cluster, *reversed(replicas))
         disk.replace(folder, folder.removesuffix("-0") + ".old-0")
         await broker(cluster, 1).start()
-        await asyncio.sleep(60)
+        await asyncio.sleep(60)  # simulated time, in which nothing may happen
         assert replica(cluster, 1) is None and await set_aside(cluster, 1) == []
         assert "rename the folder" in problems(cluster, 1)[ProblemKind.CONFLICT]
         for number in replicas[1:]:
