@@ -28,7 +28,7 @@ import grpc.aio
 from ..cluster.confirmed_clock import ConfirmedClock
 from ..cluster.image import Endpoint, MetadataImage
 from ..cluster.process.file_system import FileSystem, RealFileSystem
-from ..cluster.process.held_port import hold_port, release_port
+from ..cluster.process.held_port import can_share_held_port, hold_port, release_port
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import grpc_connections_max, node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
@@ -285,6 +285,8 @@ class BrokerServer:
                 if error.errno in (errno.EADDRINUSE, errno.EACCES):
                     raise _port_refused(listen) from error
                 # Anything else is for gRPC to decide, which needs only one of the host's addresses.
+        if not can_share_held_port():
+            release_port(self._held_port)
 
     async def _confirm_cluster(self, claim: FolderClaim) -> None:
         """:raises LogDirectoryError: the folder has data of another cluster than that of the controllers."""

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import sys
 import tempfile
 import time
 import uuid
@@ -402,7 +401,7 @@ class LocalCluster:
     def _start_reaper(self) -> None:
         arguments = [str(os.getpid()), self._token, *([str(self._layout.folder)] if self._is_temporary else [])]
         self._reaper = subprocess.Popen(
-            [sys.executable, "-I", "-S", reaper.__file__, *arguments],
+            [*reaper.PYTHON, reaper.__file__, *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -21,7 +21,7 @@ from typing import Final, Protocol
 from .errors import NodeStartError
 from .launcher import ChildProcess, SharedLauncher
 from .layout import NodeSpec
-from .reaper import END, process_is_stopped, process_start_time, signal_process
+from .reaper import END, process_folder, process_is_stopped, process_start_time, signal_process
 
 LOG_TAIL_LINES: Final = 20
 LOG_DIR_LOST: Final = "--log-dir-lost"
@@ -70,8 +70,8 @@ class ProcessIdentity:
     def works_in(self, folder: Path) -> bool:
         """Returns False if the process runs in another folder. If its folder is moved, the process follows it."""
         try:
-            return os.path.samefile(f"/proc/{self.pid}/cwd", folder)
-        except OSError:  # it has ended, it belongs to another user, or there is no /proc
+            return os.path.samefile(process_folder(self.pid) or folder, folder)
+        except OSError:  # it has ended, or it belongs to another user
             return True
 
     def send(self, signal_number: int) -> bool:

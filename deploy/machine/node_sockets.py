@@ -12,8 +12,10 @@ told to close its connections. It goes on running, and its clients still reach i
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import signal
+import socket
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -54,11 +56,13 @@ def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
     """
     shared = layout.network.socket_dir
     own = None if shared is None else directory_of(shared, spec.process)
-    if shared is None or own is None or own == shared or not own.is_dir() or not _closes_connections(pid):
+    if shared is None or own is None or own == shared or not own.is_dir():
         raise NodeStateError(
             f"{spec.process} cannot be cut off, because it was started by an older version of klamm or has a very long "
             "path; restart it, or move the cluster"
         )
+    if not any(_listens(own / str(node.port)) for node in layout.in_process_of(spec)):
+        raise NodeStateError(f"{spec.process} cannot be cut off, because it is still starting")
     (own / _MARK).touch()
     _link_all(layout, shared)
     os.kill(pid, signal.SIGUSR2)
@@ -107,11 +111,8 @@ def _link(path: Path, target: str) -> None:
         path.symlink_to(target)
 
 
-def _closes_connections(pid: int) -> bool:
-    """True if the process handles the signal. It would end the process otherwise."""
-    try:
-        status = Path(f"/proc/{pid}/status").read_text()
-    except OSError:
-        return False
-    caught = next((line.split()[1] for line in status.splitlines() if line.startswith("SigCgt:")), "0")
-    return bool(int(caught, 16) & 1 << (signal.SIGUSR2 - 1))
+def _listens(path: Path) -> bool:
+    """A node that listens also handles SIGUSR2, which would end it otherwise."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        return probe.connect_ex(str(path)) in (0, errno.EAGAIN)

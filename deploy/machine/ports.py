@@ -4,59 +4,115 @@ A reservation is a socket that is bound with SO_REUSEADDR but never listens. On 
 this port with SO_REUSEADDR, which gRPC sets, but the kernel never gives the port to another program that asks for a
 free one. A node that was killed therefore gets its port back. A port on which a program listens cannot be reserved,
 which shows that it is in use.
+
+On macOS such a socket would keep the node out, and clients of a killed node would wait instead of being refused. There,
+a reservation only checks the port. A free one is drawn from below the range that the kernel hands out, and the UDP port
+with the same number is held, which keeps other reservations away.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import random
 import socket
+from collections.abc import Iterator
+from typing import Final
 
+from ...cluster.process.held_port import can_share_held_port
 from .errors import PortForbiddenError, PortInUseError
+
+UNASSIGNED_PORTS: Final = range(20_000, 30_000)
+"""Kernels do not hand these out by default: Linux begins at 32768, and macOS at 49152."""
+_DRAWS_MAX: Final = 1000
 
 
 class PortReservation:
     """A port that is reserved until `close`."""
 
     def __init__(self, host: str = "127.0.0.1", port: int = 0) -> None:
-        """Reserves the port. With port 0, the kernel picks a free one.
+        """Reserves the port. With port 0, a free one is picked.
 
         :raises PortInUseError: another program uses it
         :raises PortForbiddenError: it needs root permissions
         """
         self.host = host
-        self._socket = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._socket: socket.socket | None = None
         try:
-            self._socket.bind((host, port))
+            if can_share_held_port():
+                self._socket = _bound(host, port)
+            elif port:
+                _check(host, port)
+            else:
+                self._socket = _draw(host)
         except OSError as error:
-            self._socket.close()
             if error.errno == errno.EADDRINUSE:
                 raise PortInUseError(host, port, describe_port_owner(port)) from error
             if error.errno == errno.EACCES:
                 raise PortForbiddenError(host, port) from error
             raise
-        self.port: int = self._socket.getsockname()[1]
+        self.port: int = port if self._socket is None else self._socket.getsockname()[1]
 
     def close(self) -> None:
         """Releases the port. A node that listens on it is not affected."""
-        self._socket.close()
+        if self._socket is not None:
+            self._socket.close()
 
 
 def describe_port_owner(port: int) -> str | None:
     """Returns the name and pid of the process that uses this TCP port, if the system allows it."""
     import psutil  # imported here, because it is slow and only needed for an error
 
-    try:
-        connections = psutil.net_connections(kind="tcp")
-    except psutil.AccessDenied:
-        return None
-    holders = [c for c in connections if c.laddr and c.laddr.port == port and c.pid is not None]
     # A process that listens comes first. If there is none, any process that uses the port is named.
-    holders.sort(key=lambda connection: connection.status != psutil.CONN_LISTEN)
-    for holder in holders:
-        try:
-            process = psutil.Process(holder.pid)
+    for _, pid in sorted((status != psutil.CONN_LISTEN, pid) for pid, at, status in _tcp_sockets() if at == port):
+        with contextlib.suppress(psutil.Error):  # it has just ended
+            process = psutil.Process(pid)
             return f"{process.name()} (pid {process.pid}: {' '.join(process.cmdline())[:80]})"
-        except psutil.Error:
-            continue  # it has just ended
     return None
+
+
+def _tcp_sockets() -> Iterator[tuple[int, int, str]]:
+    """Yields the pid, the local port and the state of each socket."""
+    import psutil
+
+    try:
+        yield from ((c.pid, c.laddr.port, c.status) for c in psutil.net_connections("tcp") if c.laddr and c.pid)
+    except psutil.AccessDenied:  # macOS shows all of them only to root, and those of a process to its user
+        for process in psutil.process_iter():
+            with contextlib.suppress(psutil.Error):
+                sockets = getattr(process, "net_connections", None) or process.connections  # its name before psutil 6
+                yield from ((process.pid, c.laddr.port, c.status) for c in sockets("tcp") if c.laddr)
+
+
+def _bound(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    bound = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
+    try:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+        bound.bind((host, port))
+    except OSError:
+        bound.close()
+        raise
+    return bound
+
+
+def _check(host: str, port: int) -> None:
+    """Also tries all addresses at once: macOS would let the node take clients from a program that listens there."""
+    for address in (host, "::" if ":" in host else "0.0.0.0"):
+        _bound(address, port).close()
+
+
+def _draw(host: str) -> socket.socket:
+    """Returns a UDP socket with the number of a free TCP port."""
+    dice = random.SystemRandom()  # test runs often give the `random` module the same seed in all workers
+    for _ in range(_DRAWS_MAX):
+        port = dice.choice(UNASSIGNED_PORTS)
+        try:
+            with contextlib.ExitStack() as undo:
+                marker = undo.enter_context(_bound(host, port, socket.SOCK_DGRAM))
+                _check(host, port)
+                undo.pop_all()
+                return marker
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    raise OSError(errno.EADDRINUSE, "no port is free")

@@ -1,9 +1,11 @@
 """The reaper: kills the nodes of a cluster and removes its folder when the owner of the cluster has ended.
 
 It is a separate script that runs as `python -I -S reaper.py OWNER_PID TOKEN [FOLDER]` and only imports the standard
-library, so that it starts in 10 ms and needs little memory. The owner writes a line "PID START_TIME" for each node to
-its standard input, and "end" to make it clean up now. When the owner ends for any reason, even SIGKILL, the kernel
-closes the pipe. If a fork of the owner keeps the pipe open, the pidfd of the owner shows its end.
+library, so that it starts in 10 ms and needs little memory. Where there is no /proc it asks psutil.
+
+The owner writes a line "PID START_TIME" for each node to its standard input, and "end" to make it clean up now. When
+the owner ends for any reason, even SIGKILL, the kernel closes the pipe. If a fork of the owner keeps the pipe open, the
+pidfd of the owner shows its end.
 
 PR_SET_PDEATHSIG would be the obvious solution, but it reacts to the end of the *thread* that started a node, does not
 remove the folder, and exists only on Linux.
@@ -19,10 +21,23 @@ import signal
 import sys
 import time
 
+TYPE_CHECKING = False  # importing typing would slow down the start
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import TypeVar
+
+    import psutil
+
+    T = TypeVar("T")
+
 TOKEN_VARIABLE = "KLAMM_CLUSTER_TOKEN"
 """Set in the environment of all nodes. It identifies nodes that were started but not yet reported."""
 KILL_SECONDS_MAX = 10.0
 END = b"end\n"
+HAS_PROC = os.path.isdir("/proc/self")
+PYTHON = (sys.executable, "-I", "-S") if HAS_PROC else (sys.executable, "-P")
+"""The start of the reaper's command line. With -S it would not find psutil."""
+_LOOK_SECONDS = 0.2
 
 
 def process_start_time(pid: int) -> str | None:
@@ -31,8 +46,9 @@ def process_start_time(pid: int) -> str | None:
 
     A zombie does not count, because it has ended.
     """
-    if not os.path.isdir("/proc/self"):
-        return _start_time_from_ps(pid)
+    if not HAS_PROC:
+        # The hash is of the pid and the start time. Unlike create_time(), it stays the same when the clock is set.
+        return _ask_psutil(pid, lambda process: None if process.status() == "zombie" else str(hash(process)))
     fields = _stat_fields(pid)
     if fields is None or fields[0] in ("Z", "X"):
         return None
@@ -41,30 +57,29 @@ def process_start_time(pid: int) -> str | None:
 
 def process_is_stopped(pid: int) -> bool:
     """True if the process exists and is paused (SIGSTOP)."""
-    if not os.path.isdir("/proc/self"):
-        return _ps(pid, "state=").startswith("T")
+    if not HAS_PROC:
+        return _ask_psutil(pid, lambda process: process.status()) == "stopped"
     fields = _stat_fields(pid)
     return fields is not None and fields[0] == "T"
+
+
+def process_folder(pid: int) -> str | None:
+    """Returns a path that leads to the working folder of a process, if the system tells."""
+    return f"/proc/{pid}/cwd" if HAS_PROC else _ask_psutil(pid, lambda process: process.cwd())
 
 
 def signal_process(pid: int, start_time: str, signal_number: int) -> bool:
     """Sends a signal to exactly this process, and never to another one with the same pid. Returns False if it has
     ended.
     """
-    pidfd = None
-    try:
-        pidfd = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return False
-    except (OSError, AttributeError):
-        pass  # the system does not support it, or a sandbox forbids it
+    pidfd = _open_pidfd(pid)
     try:
         if process_start_time(pid) != start_time:
             return False
-        if pidfd is None:
-            os.kill(pid, signal_number)
-        else:
+        if sys.platform == "linux" and pidfd is not None:
             signal.pidfd_send_signal(pidfd, signal_number)
+        else:
+            os.kill(pid, signal_number)
     except ProcessLookupError:
         return False
     finally:
@@ -75,22 +90,8 @@ def signal_process(pid: int, start_time: str, signal_number: int) -> bool:
 
 def processes_with_token(token: str) -> set[tuple[int, str]]:
     """Returns all processes with this token in their environment, or none if the system does not show environments."""
-    found: set[tuple[int, str]] = set()
-    if not os.path.isdir("/proc/self"):
-        return found
-    wanted = f"{TOKEN_VARIABLE}={token}".encode()
-    for name in os.listdir("/proc"):
-        if not name.isdigit() or int(name) == os.getpid():
-            continue
-        try:
-            with open(f"/proc/{name}/environ", "rb") as environ:
-                bears_it = wanted in environ.read().split(b"\0")
-        except OSError:
-            continue  # it belongs to another user, or has just ended
-        start_time = process_start_time(int(name))
-        if bears_it and start_time is not None:
-            found.add((int(name), start_time))
-    return found
+    found = ((pid, process_start_time(pid)) for pid in _pids() if pid != os.getpid() and _has_token(pid, token))
+    return {(pid, start_time) for pid, start_time in found if start_time is not None}
 
 
 def main(arguments: list[str]) -> int:
@@ -105,15 +106,14 @@ def main(arguments: list[str]) -> int:
 
 
 def _nodes_when_owner_is_gone(owner_pid: int) -> set[tuple[int, str]]:
-    poll = select.poll()
-    poll.register(0, select.POLLIN | select.POLLHUP)
-    try:
-        poll.register(os.pidfd_open(owner_pid), select.POLLIN)
-    except (OSError, AttributeError):
-        pass  # it has already ended, or there are no pidfds: then only the pipe shows its end
+    pidfd = _open_pidfd(owner_pid)
+    # Without a pidfd, the owner's end shows in that this process gets another parent.
+    watched, look_s = ([0], _LOOK_SECONDS) if pidfd is None else ([0, pidfd], None)
     received = b""
     while True:
-        ready = [descriptor for descriptor, _ in poll.poll()]
+        ready, _, _ = select.select(watched, [], [], look_s)
+        if not ready and os.getppid() == owner_pid:
+            continue
         chunk = os.read(0, 65536) if 0 in ready else b""
         received += chunk
         if not chunk or received.endswith(END):
@@ -161,21 +161,41 @@ def _boot_id() -> str:
         return ""
 
 
-def _start_time_from_ps(pid: int) -> str | None:
-    started = _ps(pid, "lstart=").replace(" ", "_")
-    return started if started and not _ps(pid, "state=").startswith("Z") else None
+def _open_pidfd(pid: int) -> int | None:
+    if sys.platform == "linux":
+        try:
+            return os.pidfd_open(pid)
+        except (OSError, AttributeError):
+            pass  # the process has ended, the system is too old, or a sandbox forbids it
+    return None
 
 
-def _ps(pid: int, column: str) -> str:
-    import subprocess
+def _pids() -> list[int]:
+    if HAS_PROC:
+        return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+    import psutil
 
-    return subprocess.run(
-        ["ps", "-o", column, "-p", str(pid)],
-        capture_output=True,
-        text=True,
-        check=False,
-        env={**os.environ, "LC_ALL": "C"},  # so that the format of the date is always the same
-    ).stdout.strip()
+    return psutil.pids()
+
+
+def _has_token(pid: int, token: str) -> bool:
+    if not HAS_PROC:
+        return _ask_psutil(pid, lambda process: process.environ().get(TOKEN_VARIABLE)) == token
+    try:
+        with open(f"/proc/{pid}/environ", "rb") as environ:
+            return f"{TOKEN_VARIABLE}={token}".encode() in environ.read().split(b"\0")
+    except OSError:
+        return False  # it belongs to another user, or has just ended
+
+
+def _ask_psutil(pid: int, question: Callable[[psutil.Process], T]) -> T | None:
+    """Returns None if the process has ended, or belongs to another user."""
+    import psutil
+
+    try:
+        return question(psutil.Process(pid))
+    except (psutil.Error, OSError):
+        return None
 
 
 if __name__ == "__main__":
