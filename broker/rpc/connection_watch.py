@@ -8,6 +8,7 @@ client that has left.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import os
 import socket
@@ -21,6 +22,7 @@ from typing import Final
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import normal_host
+from ...proto.transport.local_sockets import open_descriptors
 from ..listeners import GrpcLimits
 from .peer import peer_address
 
@@ -30,9 +32,10 @@ LOOK_SECONDS: Final = 1.0
 _PAUSE_FACTOR: Final = 100
 """With many open files, it looks less often, so that it takes at most a hundredth of the processor's time."""
 _ANY_HOST: Final = ("0.0.0.0", "::")
-_OPEN_FILES: Final = "/proc/self/fd"
 
 Address = tuple[str, int]
+SocketId = int | tuple[Address, Address]
+"""Tells a socket from later ones with the same descriptor."""
 
 
 @dataclass(slots=True)
@@ -50,7 +53,7 @@ class ConnectionWatch:
         self._limits = limits
         self._has_logins = has_logins
         self._log = BoundedLog(logger)
-        self._sockets: dict[int, _Connection | None] = {}  # by inode, oldest first; None: it is not of this port
+        self._sockets: dict[SocketId, _Connection | None] = {}  # oldest first; None: it is not of this port
         self._welcome: set[str] = set()  # peers with a login since the last look
         self._expelled: set[str] = set()  # peers, until the next look
         self.is_needed: Final = has_logins or limits.connections_per_ip_max is not None
@@ -88,35 +91,34 @@ class ConnectionWatch:
             raise
         welcome = {_normal(peer_address(peer)) for peer in earlier | self._welcome}
         expelled, self._expelled = {_normal(peer_address(peer)) for peer in self._expelled}, set()
-        for inode, connection, reason in self._unwanted(welcome, expelled, now_s):
+        for socket_id, connection, reason in self._unwanted(welcome, expelled, now_s):
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
-            _shut_down(connection.descriptor, inode)
+            _shut_down(connection.descriptor, socket_id)
 
     async def _find_sockets(self, listener: frozenset[Address], now_s: float) -> None:
         time_slice, open_now = TimeSlice(), set()
-        for descriptor in map(int, await asyncio.to_thread(os.listdir, _OPEN_FILES)):
+        for descriptor in await asyncio.to_thread(open_descriptors):
             with suppress(OSError):  # it has been closed since
-                status = os.fstat(descriptor)
-                if stat.S_ISSOCK(status.st_mode):
-                    if status.st_ino not in self._sockets:
-                        peer = _peer_at(descriptor, status.st_ino, listener)
+                if (socket_id := _socket_id(descriptor)) is not None:
+                    if socket_id not in self._sockets:
+                        peer = _peer_at(descriptor, socket_id, listener)
                         found = None if peer is None else _Connection(descriptor, peer, now_s, self._has_logins)
-                        self._sockets[status.st_ino] = found
-                    open_now.add(status.st_ino)
+                        self._sockets[socket_id] = found
+                    open_now.add(socket_id)
             await time_slice.pause()
-        self._sockets = {inode: each for inode, each in self._sockets.items() if inode in open_now}
+        self._sockets = {socket_id: each for socket_id, each in self._sockets.items() if socket_id in open_now}
 
     def _unwanted(
         self, welcome: set[Address], expelled: set[Address], now_s: float
-    ) -> Iterator[tuple[int, _Connection, str]]:
+    ) -> Iterator[tuple[SocketId, _Connection, str]]:
         """Over a limit the oldest connections stay, but of unauthenticated ones the newest: they may be logging in."""
         limits = self._limits
-        connections = {inode: each for inode, each in self._sockets.items() if each is not None}
+        connections = {socket_id: each for socket_id, each in self._sockets.items() if each is not None}
         for each in connections.values():
             each.is_unauthenticated = each.is_unauthenticated and each.peer not in welcome
         unauthenticated = Counter(each.peer[0] for each in connections.values() if each.is_unauthenticated)
         kept: Counter[str] = Counter()
-        for inode, each in connections.items():
+        for socket_id, each in connections.items():
             host = each.peer[0]
             if each.peer in expelled:
                 reason = "it keeps calls open although their login has ended"
@@ -130,7 +132,7 @@ class ConnectionWatch:
                 kept[host] += 1
                 continue
             unauthenticated[host] -= each.is_unauthenticated
-            yield inode, each, reason
+            yield socket_id, each, reason
 
 
 async def local_addresses(host: str, port: int) -> frozenset[Address]:
@@ -147,33 +149,57 @@ def _normal(address: Address) -> Address:
     return normal_host(address[0]), address[1]
 
 
-def _copy(descriptor: int, inode: int) -> socket.socket:
+def _socket_id(descriptor: int) -> SocketId | None:
+    """None if it is no socket. :raises OSError: it is closed, or has neither an inode nor a peer"""
+    status = os.fstat(descriptor)
+    if not stat.S_ISSOCK(status.st_mode):
+        return None
+    if status.st_ino:
+        return status.st_ino
+    with _as_socket(os.dup(descriptor)) as each:  # on macOS, TCP sockets have no inodes
+        return each.getsockname()[:2], each.getpeername()[:2]
+
+
+def _as_socket(descriptor: int) -> socket.socket:
+    """Takes over the descriptor. :raises OSError: it is no socket"""
+    try:
+        return socket.socket(fileno=descriptor)
+    except OSError:
+        os.close(descriptor)
+        raise
+
+
+def _copy(descriptor: int, socket_id: SocketId) -> socket.socket:
     """Another handle of a socket. Other threads may close the descriptor at any time, and use its number again.
 
     :raises OSError: it is not this socket any more
     """
-    copy = os.dup(descriptor)
+    copy = _as_socket(os.dup(descriptor))
     try:
-        if os.fstat(copy).st_ino != inode:
+        if _socket_id(copy.fileno()) != socket_id:
             raise FileNotFoundError
-        return socket.socket(fileno=copy)
+        return copy
     except OSError:
-        os.close(copy)
+        copy.close()
         raise
 
 
-def _peer_at(descriptor: int, inode: int, listener: frozenset[Address]) -> Address | None:
+def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address]) -> Address | None:
     """The client's address, if the socket is a connection to the listener. :raises OSError: it is gone."""
-    with _copy(descriptor, inode) as each:
+    with _copy(descriptor, socket_id) as each:
         if each.family not in (socket.AF_INET, socket.AF_INET6):
             return None
         host, port = _normal(each.getsockname()[:2])
-        is_at_listener = not listener.isdisjoint((name, port) for name in (host, *_ANY_HOST))
-        if not is_at_listener or each.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+        if listener.isdisjoint((name, port) for name in (host, *_ANY_HOST)):
             return None
-        return _normal(each.getpeername()[:2])
+        try:
+            return _normal(each.getpeername()[:2])
+        except OSError as error:
+            if error.errno != errno.ENOTCONN:
+                raise
+            return None  # it is the listener itself
 
 
-def _shut_down(descriptor: int, inode: int) -> None:
-    with suppress(OSError), _copy(descriptor, inode) as each:  # the client may have been faster
+def _shut_down(descriptor: int, socket_id: SocketId) -> None:
+    with suppress(OSError), _copy(descriptor, socket_id) as each:  # the client may have been faster
         each.shutdown(socket.SHUT_RDWR)

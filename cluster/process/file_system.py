@@ -187,7 +187,19 @@ class RealFileSystem:
             with open(_BOOT_ID, encoding="ascii") as file:
                 return file.read().strip() or None
         except OSError:
-            return None
+            return _boot_id_of_macos()
+
+
+def _boot_id_of_macos() -> str | None:
+    """psutil has only the time of the boot, which changes when the clock is set."""
+    import ctypes
+
+    read = getattr(ctypes.CDLL(None), "sysctlbyname", None)
+    value = ctypes.create_string_buffer(64)
+    size = ctypes.c_size_t(len(value))
+    if read is None or read(b"kern.bootsessionuuid", value, ctypes.byref(size), None, ctypes.c_size_t(0)) != 0:
+        return None
+    return value.value.decode("ascii") or None
 
 
 def is_out_of_space(error: OSError) -> bool:
@@ -208,14 +220,14 @@ def user_of(path: str) -> str:
     """Names the process that has a file open, such as "process 4711 (java)", for messages about a locked file. It is
     "another process" if the system does not tell.
     """
+    import psutil  # imported here, because it is slow and only needed for an error
+
     name = os.path.basename(path)
-    for pid in filter(str.isdecimal, os.listdir("/proc") if os.path.isdir("/proc") else ()):
-        with suppress(OSError):  # it has ended, or belongs to another user
-            for number in os.listdir(f"/proc/{pid}/fd"):
-                link = f"/proc/{pid}/fd/{number}"
-                if os.readlink(link).endswith(f"/{name}") and os.path.samefile(link, path):
-                    with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as command:
-                        return f"process {pid} ({command.read().strip()})"
+    for process in psutil.process_iter():
+        with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user
+            paths = (file.path for file in process.open_files() if os.path.basename(file.path) == name)
+            if any(os.path.samefile(each, path) for each in paths):
+                return f"process {process.pid} ({process.name()})"
     return "another process"
 
 

@@ -10,21 +10,33 @@ import os
 import socket
 import stat
 import struct
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 SEND_BUFFER_BYTES: Final = 1024 * 1024
 """The kernel may allow less (net.core.wmem_max)."""
-_CREDENTIALS: Final = struct.Struct("3i")
-"""Of SO_PEERCRED: pid, user and group of the other end."""
+if sys.platform == "linux":
+    _PEER_PID: Final = (socket.SOL_SOCKET, socket.SO_PEERCRED)  # the pid comes first, then user and group
+else:
+    _PEER_PID: Final = (0, 2)  # SOL_LOCAL and LOCAL_PEERPID of macOS, for which Python has no names
+
+
+def open_descriptors() -> list[int]:
+    """Returns the file descriptors of this process. :raises OSError: the system does not tell, or none is left"""
+    try:
+        names = os.listdir("/dev/fd")
+    except FileNotFoundError:  # on Linux it is only a link, which a bare container may lack
+        names = os.listdir("/proc/self/fd")
+    return [int(name) for name in names]
 
 
 def widen_local_sockets() -> None:
-    """Enlarges the send buffers of all Unix sockets that this process has now. Does nothing where there is no /proc.
+    """Enlarges the send buffers of all Unix sockets that this process has now.
 
-    The kernel takes about 200 KB from a Unix socket before the receiver must read. With messages of a megabyte, both
-    sides would wait for each other several times for each of them. TCP enlarges its buffers by itself.
+    Linux takes about 200 KB from a Unix socket before the receiver must read, and macOS 8 KB. With messages of a
+    megabyte, both sides would wait for each other many times for each of them. TCP enlarges its buffers by itself.
     """
     _with_each(lambda found: found.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES))
 
@@ -40,9 +52,8 @@ def close_connections_to_nodes(folder: Path) -> None:
         path = found.getsockname() or found.getpeername()  # only the side that listened has a name
         if not isinstance(path, str) or not os.path.basename(path).isdecimal() or folder not in Path(path).parents:
             return
-        if found.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
-            return  # it listens, and must go on
-        pid, _, _ = _CREDENTIALS.unpack(found.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        found.getpeername()  # fails for the socket that listens, which must go on
+        (pid,) = struct.unpack("i", found.getsockopt(*_PEER_PID, struct.calcsize("i")))
         if pid != os.getpid():
             found.shutdown(socket.SHUT_RDWR)
 
@@ -52,7 +63,7 @@ def close_connections_to_nodes(folder: Path) -> None:
 def _with_each(do: Callable[[socket.socket], None]) -> None:
     """Calls `do` with a duplicate of each Unix socket that this process has now."""
     try:
-        descriptors = [int(name) for name in os.listdir("/proc/self/fd")]
+        descriptors = open_descriptors()
     except OSError:
         return
     for descriptor in descriptors:

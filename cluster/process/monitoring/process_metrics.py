@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import resource
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from .... import __version__
+from ....proto.transport.local_sockets import open_descriptors
 from ....proto.transport.tls.certificates import expiry_times
 from .metrics import Family, Sample, counter, gauge, label
 
-_PROC: Final = Path("/proc/self")
 _PERIOD_S: Final = 1.0
 
 
@@ -38,16 +36,17 @@ class ProcessMetrics:
         return self._idle
 
     def families(self) -> Iterator[Family]:
+        import psutil  # imported here, because it would slow down the start of every node
+
         usage = resource.getrusage(resource.RUSAGE_SELF)
-        pages = (_PROC / "statm").read_text().split()
-        page_bytes = resource.getpagesize()
+        memory = psutil.Process().memory_info()
         version = f"{label('version', __version__)},{label('python', platform.python_version())}"
         yield gauge("klamm_build_info", "The version of Klamm. Always 1.", Sample(1, version))
         yield counter("process_cpu_seconds_total", "Processor time of the node.", usage.ru_utime + usage.ru_stime)
-        yield gauge("process_resident_memory_bytes", "Memory of the node.", int(pages[1]) * page_bytes)
-        yield gauge("process_virtual_memory_bytes", "Address space of the node.", int(pages[0]) * page_bytes)
+        yield gauge("process_resident_memory_bytes", "Memory of the node.", memory.rss)
+        yield gauge("process_virtual_memory_bytes", "Address space of the node.", memory.vms)
         yield gauge("process_start_time_seconds", "When the node started, in Unix time.", self._started_at)
-        yield gauge("process_open_fds", "Open file descriptors.", len(os.listdir(_PROC / "fd")))
+        yield gauge("process_open_fds", "Open file descriptors.", len(open_descriptors()))
         yield gauge(
             "process_max_fds", "The limit on open file descriptors.", resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         )
@@ -70,9 +69,11 @@ class ProcessMetrics:
 
 def _disk_bytes() -> tuple[int, int] | None:
     """Read and written bytes, or None where the system does not tell."""
+    import psutil
+
+    read_counters = getattr(psutil.Process(), "io_counters", None)  # macOS has none
     try:
-        lines = (_PROC / "io").read_text().splitlines()
-    except OSError:  # containers may forbid it
+        counters = None if read_counters is None else read_counters()
+    except (psutil.Error, OSError):  # containers may forbid it
         return None
-    found = dict(line.split(": ") for line in lines)
-    return int(found["read_bytes"]), int(found["write_bytes"])
+    return None if counters is None else (counters.read_bytes, counters.write_bytes)

@@ -15,9 +15,11 @@ import base64
 import importlib
 import io
 import json
-import resource
+import os
 import struct
 import sys
+import threading
+import time
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -25,6 +27,7 @@ REQUEST: Final = struct.Struct(">BII")
 RESPONSE: Final = struct.Struct(">BI")
 DEFINE, DECODE = 0, 1
 MEMORY_BYTES_MAX: Final = 1 << 30
+_LOOK_SECONDS: Final = 0.1
 TEXT_BYTES_MAX: Final = 4 << 20
 """Of a record's JSON. More helps nobody who reads it."""
 
@@ -201,11 +204,30 @@ def response(decode: Decode | SchemaError, data: bytes) -> tuple[bool, bytes]:
         return False, f"it does not match its schema ({type(error).__name__})".encode()
 
 
+def _limit_memory() -> None:
+    try:
+        import resource
+
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    except (ImportError, ValueError, OSError):  # Windows has no such limits, and macOS refuses this one
+        threading.Thread(target=_end_when_too_large, daemon=True).start()
+
+
+def _end_when_too_large() -> None:
+    """Weaker than the limit: it cannot look while a decoder written in C is running. The time limit ends that one."""
+    import psutil
+
+    process = psutil.Process()
+    while process.memory_info().rss < MEMORY_BYTES_MAX:
+        time.sleep(_LOOK_SECONDS)
+    os._exit(1)
+
+
 def main() -> None:
     """Answers until stdin ends."""
     schemas: dict[int, Decode | SchemaError] = {}
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    _limit_memory()
     source, target = sys.stdin.buffer, sys.stdout.buffer
     worked, text = True, b""
     while True:
