@@ -1,0 +1,105 @@
+"""A fault as a value: which requests it is aimed at, and what happens to them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Literal
+
+from .seen_request import SeenRequest
+
+ActionKind = Literal["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Selector:
+    """The requests that a fault is aimed at. None matches everything. Counts hold for the whole cluster."""
+
+    api: str | None = None
+    topic: str | None = None
+    partition: int | None = None
+    group: str | None = None
+    transactional_id: str | None = None
+    client: str | None = None
+    user: str | None = None
+    broker: int | None = None
+    nth: int = 1
+    """The first matching request that is hit, counted from 1 since the fault was added."""
+    times: int | None = 1
+    """How many requests are hit. None: all from the nth on."""
+    rate: float = 1.0
+    """The share of those requests that is hit, drawn from `seed`."""
+    seed: int = 0
+
+    def matches(self, request: SeenRequest) -> bool:
+        """True if the request is of this kind. The counts play no part."""
+        return (
+            self.api in (None, request.api)
+            and self.broker in (None, request.broker)
+            and self.client in (None, request.client)
+            and self.user in (None, request.user)
+            and self.group in (None, request.group)
+            and self.transactional_id in (None, request.transactional_id)
+            and (
+                (self.topic is None and self.partition is None)
+                or any(self.selects(each.topic, each.partition) for each in request.partitions)
+            )
+        )
+
+    def selects(self, topic: str | None, partition: int | None) -> bool:
+        """True if the fault is aimed at this part of a request. A part about a whole topic has all its partitions."""
+        return self.topic in (None, topic) and (partition is None or self.partition in (None, partition))
+
+    def as_code(self) -> str:
+        """Such as `klamm.on("Produce", nth=2)`."""
+        return f"klamm.on({_arguments(self, positional=('api',))})"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Action:
+    """What happens to a request that is hit."""
+
+    kind: ActionKind
+    after_work: bool = False
+    """For `error`, `delay` and `hold`: the broker does what was asked, and the fault hits the response."""
+    error: str | None = None
+    """Kafka's name of the error."""
+    whole_response: bool = False
+    """The error is given for the response, not for its partitions."""
+    seconds: float | None = None
+
+    def hits_response(self, api: str) -> bool:
+        """True if the broker does the work before this happens. A refused fetch has no work that could be done."""
+        if self.kind == "error" and api == "Fetch":
+            return False
+        return self.after_work or self.kind in ("lose_response", "no_response", "throttle")
+
+    def as_code(self) -> str:
+        """Such as `error("NOT_COORDINATOR")`."""
+        return f"{self.kind}({_arguments(self, positional=('error', 'seconds'), without='kind')})"
+
+
+@dataclass(frozen=True, slots=True)
+class FaultRule:
+    """A fault. `klamm.on(...)` makes the selector, and the method that is called on it makes the action."""
+
+    selector: Selector
+    action: Action
+
+    def as_code(self) -> str:
+        """The line that adds this fault in a test, such as `klamm.on("Produce", nth=2).lose_response()`."""
+        return f"{self.selector.as_code()}.{self.action.as_code()}"
+
+
+def _arguments(value: Selector | Action, positional: tuple[str, ...], without: str = "") -> str:
+    """The fields that differ from their defaults, as the arguments of a call."""
+    changed = {
+        each.name: getattr(value, each.name) for each in fields(value) if getattr(value, each.name) != each.default
+    }
+    changed.pop(without, None)
+    first = [_literal(changed.pop(name)) for name in positional if name in changed]
+    return ", ".join((*first, *(f"{name}={_literal(given)}" for name, given in changed.items())))
+
+
+def _literal(value: object) -> str:
+    text = repr(value)
+    return f'"{text[1:-1]}"' if isinstance(value, str) and '"' not in value else text

@@ -1,0 +1,87 @@
+"""A request that a broker of a test cluster has seen, and what became of it. It holds no record and no password."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+KIT_CLIENT_PREFIX: Final = "klamm-testing"
+"""The client ids of the kit's own clients begin with this. Faults never hit them, and they are not recorded."""
+
+Outcome = Literal["pending", "answered", "unanswered", "request_lost", "response_lost"]
+"""`unanswered`: the request wants no response (acks=0), or its connection closed before the response was ready."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SeenPartition:
+    """The part of a request that is about one partition, or about a whole topic."""
+
+    topic: str
+    partition: int | None = None
+    offset: int | None = None
+    """Produce: the offset that the first record got. Fetch: the offset asked for. Commits: the offset committed.
+    OffsetFetch and ListOffsets: the offset returned."""
+    records: int = 0
+    """Produce: the number of records sent. Fetch: the number of offsets from `offset` to the end of the response."""
+    error: str | None = None
+    """Kafka's name of the error in the response, such as "NOT_LEADER_OR_FOLLOWER"."""
+    timestamp: int | None = None
+    """ListOffsets: what was asked for. -1 is the end of the log, -2 its start."""
+    producer_id: int | None = None
+    """Produce: None if the producer is not idempotent."""
+    sequence: int | None = None
+    checksum: int | None = None
+    """Produce: the CRC of the batch. A batch that is sent again unchanged has the same one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SeenRequest:
+    """One request of a client, through Kafka's protocol or through gRPC."""
+
+    began: float
+    """When the broker read it, in seconds of a monotonic clock that all brokers of the cluster share."""
+    answered: float | None
+    """When the response was sent, on the same clock. None if there was none."""
+    broker: int
+    connection: int
+    """Tells the connections to one broker apart."""
+    api: str
+    """Kafka's name, such as "Produce". A gRPC call has the name of the Kafka request that does the same."""
+    version: int | None
+    """None for gRPC."""
+    client: str
+    """The client id."""
+    library: str = ""
+    """The name and version of the client's software (KIP-511), if it sent them."""
+    user: str | None = None
+    group: str | None = None
+    member_id: str | None = None
+    membership: Literal["join", "leave", "assignment"] | None = None
+    """ConsumerGroupHeartbeat: the member joins or leaves, or gets new partitions. None: it only stays."""
+    transactional_id: str | None = None
+    acks: int | None = None
+    isolation_level: int | None = None
+    committed: bool | None = None
+    """EndTxn: True for a commit, False for an abort."""
+    partitions: tuple[SeenPartition, ...] = ()
+    error: str | None = None
+    """The error of the whole response, or else that of the first partition with one."""
+    fault: str | None = None
+    """What a fault did to it, as in "lose_response()"."""
+    outcome: Outcome = "answered"
+    id: str = ""
+    """Distinct in the cluster. It stays the same when a pending request ends."""
+
+    @property
+    def is_routine(self) -> bool:
+        """True for what clients send all the time while nothing happens: empty fetches, and heartbeats without news."""
+        if self.error or self.fault:
+            return False
+        if self.api == "Fetch":
+            return not any(each.records for each in self.partitions)
+        if self.api == "ConsumerGroupHeartbeat":
+            return self.membership is None
+        return self.api in _ROUTINE_APIS
+
+
+_ROUTINE_APIS: Final = frozenset({"Heartbeat", "GetTelemetrySubscriptions", "PushTelemetry"})
