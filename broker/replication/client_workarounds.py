@@ -35,10 +35,12 @@ class ClientWorkarounds:
         may_exist = len(request.topic) <= MAX_TOPIC_NAME_LENGTH
         if not error.retriable or not may_exist or len(request.records) < HEADER_SIZE:
             return
-        states = None if partition is None else partition.log.producer_states
+        states, topic_id = None, None
+        if partition is not None and request.topic_id in (None, partition.topic_id_partition.topic_id):
+            states, topic_id = partition.log.producer_states, partition.topic_id_partition.topic_id
         topic = request.topic or request.topic_id or ""  # this broker may not know the name yet
         header = parse_header(request.records)
-        self._refused_batches.refused(topic, request.partition, header, states, error, now_ms)
+        self._refused_batches.refused(topic, request.partition, header, states, error, now_ms, topic_id)
         self.active = bool(self._refused_batches)
 
     def before_append(self, request: PartitionProduce, partition: Partition, now_ms: int) -> ProduceOutcome | None:
@@ -46,10 +48,10 @@ class ClientWorkarounds:
         if len(request.records) < HEADER_SIZE:
             return None
         header, states = parse_header(request.records), partition.log.producer_states
-        number, refused = request.partition, self._refused_batches
-        overtaken = refused.overtaken_by(request.topic, number, header, states, now_ms)
+        (topic_id, number), refused = partition.topic_id_partition, self._refused_batches
+        overtaken = refused.overtaken_by(request.topic, number, header, states, now_ms, topic_id)
         if overtaken is None and request.topic_id is not None:
-            overtaken = refused.overtaken_by(request.topic_id, number, header, states, now_ms)
+            overtaken = refused.overtaken_by(topic_id, number, header, states, now_ms, topic_id)
         self.active = bool(refused)
         # client case: overtaking-batch
         if overtaken is None:
@@ -66,10 +68,10 @@ class ClientWorkarounds:
         """
         if not leader.is_first:
             header, states = parse_header(request.records), partition.log.producer_states
-            name, refused = (request.topic, request.partition), self._refused_batches
+            (topic_id, number), refused = partition.topic_id_partition, self._refused_batches
             is_unknown = states.get(header.producer_id) is None and not header.is_transactional
             # client case: any-sequence-after-a-minute
-            if is_unknown and refused.gave_up(*name, header, now_ms):
+            if is_unknown and refused.gave_up(topic_id, number, header, now_ms):
                 logger.warning(
                     "producer_taken_at_any_sequence partition=%s epoch=%d producer=%d sequence=%d",
                     partition,
@@ -79,7 +81,7 @@ class ClientWorkarounds:
                 )
                 states.take_any_sequence_of(header.producer_id)
                 return None
-            code = refused.came_early(*name, header, states, leader.leader_epoch, now_ms)
+            code = refused.came_early(request.topic, number, header, states, leader.leader_epoch, now_ms, topic_id)
             self.active = bool(refused)
             # client case: early-batch
             if code is not None:

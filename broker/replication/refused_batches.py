@@ -15,6 +15,10 @@ leader before the old one has answered. So a later leader refuses such an early 
 client then waits for all batches in flight, and sends them in order. If the early batch arrives first again, the
 missing ones will not come.
 
+Most clients name a topic by its name, and keep counting their sequences when it is deleted and created again. So a
+batch that was refused while the name had no topic, or another one, may be missing still, or may have gone into a topic
+that is deleted by now. The batch behind it is treated like an early one: it is refused once.
+
 Some clients (aiokafka) then neither start a new producer epoch nor give up, but fail one batch after another. After
 `GIVEN_UP_AFTER_MS`, which is longer than any request is in flight, such a client has reported the first batches to its
 user as failed. If the partition does not know the producer, it may then continue at any sequence, which Kafka allows
@@ -38,6 +42,8 @@ REFUSED_MAX: Final = 10_000
 """The limit over all partitions. Beyond it the oldest batches are forgotten."""
 _SEQUENCE_MASK: Final = 0x7FFFFFFF
 _HALF: Final = 1 << 30
+_TRY_AGAIN: Final = ErrorCode.NOT_ENOUGH_REPLICAS
+"""All clients retry after this error, and know that nothing was appended."""
 
 _Key = tuple[str | TopicId, int, int]
 """Topic, partition and producer id. A topic that the broker does not know yet may be given by its id."""
@@ -50,6 +56,7 @@ class _Refused(NamedTuple):
     sequence: int
     error: ErrorCode
     at_ms: int
+    topic_id: TopicId | None  # None: this broker had no replica
 
 
 class _Early(NamedTuple):
@@ -66,8 +73,8 @@ class RefusedBatches:
 
     def __init__(self) -> None:
         self._refused: dict[_Key, _Refused] = {}  # oldest first
-        self._early: dict[_Key, _Early] = {}  # oldest first
-        # Producer epochs, with the time when they were first told that they are out of order. Oldest first.
+        self._early: dict[_Key, _Early] = {}  # by topic id; oldest first
+        # Producer epochs, with the time when they were first told that they are out of order. The same.
         self._out_of_order: dict[_Key, tuple[int, int]] = {}
 
     def __len__(self) -> int:
@@ -81,14 +88,16 @@ class RefusedBatches:
         states: ProducerStates | None,
         error: ErrorCode,
         now_ms: int,
+        topic_id: TopicId | None,
     ) -> None:
         """Remembers a batch that was not appended, and that its client will send again.
 
-        `states` is what the partition knows about its producers, or None if this broker has no replica.
+        `states` is what the partition knows about its producers, and `topic_id` the id of its topic. Both are None if
+        this broker has no replica.
         """
         if header.producer_id < 0 or header.base_sequence < 0:
             return
-        new = _Refused(header.producer_epoch, header.base_sequence, error, now_ms)
+        new = _Refused(header.producer_epoch, header.base_sequence, error, now_ms, topic_id)
         if states is not None and not _is_missing(new, header.producer_id, states):
             return  # a duplicate, or from an older producer epoch
         key = (topic, partition, header.producer_id)
@@ -101,11 +110,17 @@ class RefusedBatches:
         self._refused[key] = new
 
     def overtaken_by(
-        self, topic: str | TopicId, partition: int, header: RecordBatchHeader, states: ProducerStates, now_ms: int
+        self,
+        topic: str | TopicId,
+        partition: int,
+        header: RecordBatchHeader,
+        states: ProducerStates,
+        now_ms: int,
+        topic_id: TopicId,
     ) -> ErrorCode | None:
         """The error for a batch that overtook a refused one, or None if it did not.
 
-        `states` is what the partition knows about its producers.
+        `states` is what the partition knows about its producers, and `topic_id` the id of its topic.
         """
         self._forget(now_ms)
         key = (topic, partition, header.producer_id)
@@ -117,7 +132,13 @@ class RefusedBatches:
         if header.base_sequence == known.sequence or not _waits_for_it_still(known, header, states, now_ms):
             del self._refused[key]
             return None
-        return known.error if _is_behind(header.base_sequence, known.sequence) else None
+        if not _is_behind(header.base_sequence, known.sequence):
+            return None
+        if known.topic_id == topic_id:
+            return known.error
+        del self._refused[key]  # if it is missing, it comes again before this one, and needs no entry for that
+        self.refused(topic, partition, header, states, _TRY_AGAIN, now_ms, topic_id)
+        return _TRY_AGAIN
 
     def _forget(self, now_ms: int) -> None:
         """Drops old entries: their producers have given up, and the entries would slow down later appends."""
@@ -134,17 +155,17 @@ class RefusedBatches:
         states: ProducerStates,
         leader_epoch: LeaderEpoch,
         now_ms: int,
+        topic_id: TopicId,
     ) -> ErrorCode | None:
         """The error for a batch that arrived too early at the leader of this epoch.
 
         None if the missing batches will not come: then answer that the batch is out of order.
         """
-        key = (topic, partition, header.producer_id)
+        key = (topic_id, partition, header.producer_id)
         early = self._early.pop(key, None)
         came = _Early(header.producer_epoch, header.base_sequence, leader_epoch, now_ms)
         again = early is not None and early[:3] == came[:3] and now_ms < early.at_ms + GIVEN_UP_AFTER_MS
-        error = ErrorCode.NOT_ENOUGH_REPLICAS  # all clients retry after this, and know that nothing was appended
-        refused = _Refused(came.producer_epoch, came.sequence, error, now_ms)
+        refused = _Refused(came.producer_epoch, came.sequence, _TRY_AGAIN, now_ms, topic_id)
         if again or not _is_missing(refused, header.producer_id, states):
             if self._out_of_order.get(key, (-1, 0))[0] != header.producer_epoch:
                 _evict_oldest_if_full(self._out_of_order)
@@ -152,12 +173,12 @@ class RefusedBatches:
             return None
         _evict_oldest_if_full(self._early)
         self._early[key] = came
-        self.refused(topic, partition, header, states, error, now_ms)
-        return error
+        self.refused(topic, partition, header, states, _TRY_AGAIN, now_ms, topic_id)
+        return _TRY_AGAIN
 
-    def gave_up(self, topic: str, partition: int, header: RecordBatchHeader, now_ms: int) -> bool:
+    def gave_up(self, topic_id: TopicId, partition: int, header: RecordBatchHeader, now_ms: int) -> bool:
         """True if the client learnt long ago that it is out of order, but continues in the same producer epoch."""
-        epoch, since_ms = self._out_of_order.get((topic, partition, header.producer_id), (-1, 0))
+        epoch, since_ms = self._out_of_order.get((topic_id, partition, header.producer_id), (-1, 0))
         return epoch == header.producer_epoch and now_ms >= since_ms + GIVEN_UP_AFTER_MS
 
 

@@ -17,7 +17,7 @@ SWITCHES: Final = {
     "overtaking-batch": ("if overtaken is None:\n            return None", "if True:\n            return None"),
     "unknown-producer": ("is_first_leader or header.producer_id <= self.forgotten_up_to", "True"),
     "early-batch": ("if code is not None:", "if False:"),
-    "any-sequence-after-a-minute": ("is_unknown and refused.gave_up(*name, header, now_ms)", "False"),
+    "any-sequence-after-a-minute": ("is_unknown and refused.gave_up(topic_id, number, header, now_ms)", "False"),
     "produce-version-0": (", advertised_min_version=0", ""),
     "max-timestamp": ("set_create_time(changed, newest)", "pass"),
     "repeated-commit": (" or request.commits == state.is_commit\n", "\n"),

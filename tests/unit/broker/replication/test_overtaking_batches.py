@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
 
+import pytest
 from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition import Partition
@@ -221,5 +222,63 @@ def test_of_a_topic_that_can_never_be_nothing_is_remembered() -> None:
             )
             assert outcome.error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             assert len(manager.appender._workarounds._refused_batches) == remembered
+
+    simulated(test)
+
+
+async def delete_the_topic(cluster: ReplicaWorld) -> None:
+    cluster.delete_topic("t")
+    await cluster.until(lambda: not any(replica(cluster, number) for number in (1, 2, 3)))
+
+
+async def create_the_topic(cluster: ReplicaWorld, leader: int) -> None:
+    cluster.create_topic("t", [[leader, *sorted({1, 2, 3} - {leader})]])
+    await cluster.until(lambda: all(replica(cluster, number) for number in (1, 2, 3)) and leads(cluster, leader))
+
+
+@pytest.mark.parametrize("refused_as", [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NOT_LEADER_OR_FOLLOWER])
+def test_a_batch_that_went_into_an_earlier_topic_of_the_name_costs_one_retry(refused_as: ErrorCode) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await delete_the_topic(cluster)
+        if refused_as is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            assert (await produce(cluster, 1, 0)).error is refused_as
+        await create_the_topic(cluster, leader=2)
+        if refused_as is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            assert (await produce(cluster, 1, 0)).error is refused_as
+        assert (await produce(cluster, 2, 0)).base_offset == 0
+        await delete_the_topic(cluster)
+        await create_the_topic(cluster, leader=1)
+        # Not the old error: with it, a client would take the new topic for missing.
+        assert [(await produce(cluster, 1, each)).error for each in (1, 2)] == [ErrorCode.NOT_ENOUGH_REPLICAS] * 2
+        assert [(await produce(cluster, 1, each)).base_offset for each in (1, 2)] == [0, 1]
+
+    simulated(test)
+
+
+def test_rule_17_nothing_overtakes_a_batch_that_was_refused_before_its_topic_was_created() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await delete_the_topic(cluster)
+        assert (await produce(cluster, 1, 5)).error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        await create_the_topic(cluster, leader=1)
+        for sequence in (6, 7):
+            assert (await produce(cluster, 1, sequence)).error.retriable
+        assert [(await produce(cluster, 1, each)).base_offset for each in (5, 6, 7)] == [0, 1, 2]
+
+    simulated(test)
+
+
+def test_rule_17_a_producer_that_gave_up_in_an_earlier_topic_of_the_name_leaves_no_gap_in_the_next() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await cluster.brokers[1].kill()  # type: ignore[index]
+        await cluster.until(lambda: leads(cluster, 2))
+        await produce(cluster, 2, 1)
+        assert (await produce(cluster, 2, 1)).error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        await cluster.brokers[1].start()  # type: ignore[index]
+        await asyncio.sleep(GIVEN_UP_AFTER_MS / 1000)
+        await delete_the_topic(cluster)
+        await create_the_topic(cluster, leader=1)
+        await cluster.brokers[1].kill()  # type: ignore[index]
+        await cluster.until(lambda: leads(cluster, 2))
+        assert (await produce(cluster, 2, 3)).error is ErrorCode.NOT_ENOUGH_REPLICAS
 
     simulated(test)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from uuid import UUID
+
 import pytest
 from harness.record_batches import record_batch
 from klamm.broker.log.producer_state import ProducerStates
@@ -10,6 +12,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 
+TOPIC_ID = UUID(int=1)
 LAST = 2**31 - 1
 REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS
 
@@ -31,11 +34,11 @@ class Waiting:
 
     def refuse(self, sequence: int, *, epoch: int = 0, producer_id: int = 7, now_ms: int = 0) -> None:
         batch = header(sequence, epoch=epoch, producer_id=producer_id)
-        self.batches.refused("t", 0, batch, self.states, REFUSED, now_ms)
+        self.batches.refused("t", 0, batch, self.states, REFUSED, now_ms, TOPIC_ID)
 
     def overtakes(self, sequence: int, *, epoch: int = 0, producer_id: int = 7, now_ms: int = 0) -> bool:
         batch = header(sequence, epoch=epoch, producer_id=producer_id)
-        error = self.batches.overtaken_by("t", 0, batch, self.states, now_ms)
+        error = self.batches.overtaken_by("t", 0, batch, self.states, now_ms, TOPIC_ID)
         assert error in (None, REFUSED)
         return error is not None
 
@@ -128,7 +131,9 @@ def test_a_batch_that_comes_too_early_is_to_come_again_once_under_each_leader() 
     waiting.append(0)
 
     def early(sequence: int, leader_epoch: int, now_ms: int) -> bool:
-        found = waiting.batches.came_early("t", 0, header(sequence), waiting.states, LeaderEpoch(leader_epoch), now_ms)
+        found = waiting.batches.came_early(
+            "t", 0, header(sequence), waiting.states, LeaderEpoch(leader_epoch), now_ms, TOPIC_ID
+        )
         assert found in (None, REFUSED)
         return found is REFUSED
 
@@ -143,9 +148,9 @@ def test_who_goes_on_in_an_epoch_that_is_out_of_order_has_given_up_what_was_befo
     waiting = Waiting()
     batches, epoch = waiting.batches, LeaderEpoch(1)
     for now_ms in (0, 1, 2, 30_000, 30_001):
-        batches.came_early("t", 0, header(1), waiting.states, epoch, now_ms)
-        assert not batches.gave_up("t", 0, header(2), now_ms)
-    assert not batches.gave_up("t", 0, header(2), GIVEN_UP_AFTER_MS)
-    assert batches.gave_up("t", 0, header(2), GIVEN_UP_AFTER_MS + 1)
-    assert not batches.gave_up("t", 0, header(2, epoch=1), GIVEN_UP_AFTER_MS + 1)
-    assert not batches.gave_up("t", 1, header(2), GIVEN_UP_AFTER_MS + 1)
+        batches.came_early("t", 0, header(1), waiting.states, epoch, now_ms, TOPIC_ID)
+        assert not batches.gave_up(TOPIC_ID, 0, header(2), now_ms)
+    assert not batches.gave_up(TOPIC_ID, 0, header(2), GIVEN_UP_AFTER_MS)
+    assert batches.gave_up(TOPIC_ID, 0, header(2), GIVEN_UP_AFTER_MS + 1)
+    assert not batches.gave_up(TOPIC_ID, 0, header(2, epoch=1), GIVEN_UP_AFTER_MS + 1)
+    assert not batches.gave_up(TOPIC_ID, 1, header(2), GIVEN_UP_AFTER_MS + 1)

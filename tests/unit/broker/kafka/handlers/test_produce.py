@@ -370,7 +370,7 @@ def test_rule_17_nothing_overtakes_a_batch_that_came_before_the_topic_was_known(
         assert await outcome_of(0) == (refused, -1)
         await broker.replay()
         known = broker.cluster.image
-        assert await outcome_of(1) == (refused, -1)
+        assert await outcome_of(1) == ("not_enough_replicas", -1)
         assert [await outcome_of(sequence) for sequence in (0, 1, 2)] == [("none", 0), ("none", 1), ("none", 2)]
 
     run(tmp_path, test)
