@@ -7,11 +7,16 @@ Clients send many kinds of requests one at a time, and wait for the answer. So w
 one of the kind can be under way on its connection, nor on one that was opened later. On any other connection, the first
 request must have no effect, and its client is told to send it again. Nobody repeats a late request, because nobody
 reads the answer. No request is refused for good, whatever connections a client uses.
+
+The SDK gives up a call without giving up its connection. So it numbers its attempts instead.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+SENDERS_MAX: Final = 4
+"""Whose attempts are remembered. A request of a producer that has been closed must not fence the next one either."""
 
 
 class ClientConnection(NamedTuple):
@@ -21,22 +26,39 @@ class ClientConnection(NamedTuple):
     opened_ms: int  # monotonic
 
 
+class Attempt(NamedTuple):
+    """Of the SDK: which of its requests this is."""
+
+    sender_id: int
+    number: int  # grows with each request of the sender
+
+
 class LastConnection:
     """Over which one client has sent its last request of one kind. Times are monotonic."""
 
-    __slots__ = ("_asked_again", "_connection_id", "_served_ms")
+    __slots__ = ("_asked_again", "_attempts", "_connection_id", "_served_ms")
 
     def __init__(self, since_ms: int) -> None:
         """`since_ms`: from when on this broker would know of a request. Another one may have served some before."""
         self._connection_id: int | None = None
         self._served_ms = since_ms
         self._asked_again: int | None = None  # the last connection whose request must be repeated
+        self._attempts: tuple[Attempt, ...] = ()  # the last one of each sender, newest first
 
-    def holds_back(self, connection: ClientConnection, now_ms: int) -> bool:
+    def holds_back(self, origin: ClientConnection | Attempt, now_ms: int) -> bool:
         """True if the request may be late, and must be sent again. Otherwise it is served now."""
-        connection_id, opened_ms = connection
+        if isinstance(origin, Attempt):
+            return self._was_overtaken(origin)
+        connection_id, opened_ms = origin
         if connection_id not in (self._connection_id, self._asked_again) and opened_ms <= self._served_ms:
             self._asked_again = connection_id
             return True
         self._connection_id, self._served_ms, self._asked_again = connection_id, now_ms, None
+        return False
+
+    def _was_overtaken(self, attempt: Attempt) -> bool:
+        if any(each.sender_id == attempt.sender_id and each.number > attempt.number for each in self._attempts):
+            return True
+        others = (each for each in self._attempts if each.sender_id != attempt.sender_id)
+        self._attempts = (attempt, *others)[:SENDERS_MAX]
         return False

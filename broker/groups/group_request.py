@@ -14,7 +14,7 @@ from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId
-from ..coordination.client_connection import ClientConnection
+from ..coordination.client_connection import Attempt, ClientConnection
 from ..replication.transactions.verification import ProducerTransaction
 
 UNKNOWN_MEMBER_ID: Final = ""
@@ -175,6 +175,7 @@ class TransactionOffsetCommitRequest:
     producer_epoch: ProducerEpoch
     offsets: OffsetCommitRequest
     connection: ClientConnection | None = None
+    attempt: Attempt | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from collections import OrderedDict
 from typing import Final
 
 from ...proto.identifiers import ProducerId
-from ..coordination.client_connection import ClientConnection, LastConnection
+from ..coordination.client_connection import Attempt, ClientConnection, LastConnection
 
 PRODUCERS_MAX: Final = 10_000
 """Of one partition of __consumer_offsets. So many others do not commit while a request is on its way."""
@@ -31,7 +31,7 @@ class LateCommits:
     def __len__(self) -> int:
         return len(self._last)
 
-    def holds_back(self, producer_id: ProducerId, connection: ClientConnection, now_ms: int) -> bool:
+    def holds_back(self, producer_id: ProducerId, origin: ClientConnection | Attempt, now_ms: int) -> bool:
         """True if the commit may be late, and must be sent again. Otherwise it must be written now."""
         last = self._last.get(producer_id)
         if last is None:
@@ -39,4 +39,4 @@ class LateCommits:
         self._last.move_to_end(producer_id)
         if len(self._last) > PRODUCERS_MAX:
             self._last.popitem(last=False)
-        return last.holds_back(connection, now_ms)
+        return last.holds_back(origin, now_ms)

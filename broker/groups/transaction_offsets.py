@@ -51,9 +51,9 @@ class TransactionOffsets:
         return OffsetCommitResult(tuple(_error_for_client(each, knows_abortable) for each in result.errors))
 
     def _may_be_late(self, request: TransactionOffsetCommitRequest) -> bool:
-        shard = self._shard
-        return request.connection is not None and shard.late_commits.holds_back(
-            request.producer_id, request.connection, shard.clock.monotonic_ms()
+        shard, origin = self._shard, request.connection or request.attempt
+        return origin is not None and shard.late_commits.holds_back(
+            request.producer_id, origin, shard.clock.monotonic_ms()
         )
 
     async def end(self, marker: TransactionMarker, transaction_version: int) -> ErrorCode:

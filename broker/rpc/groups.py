@@ -42,7 +42,7 @@ from ..replication.transactions.verification import ProducerTransaction
 from .clients import ServedParts
 from .errors import Context, check_count
 from .group_descriptions import classic_group, consumer_group
-from .peer import client_host
+from .peer import attempt_of, client_host
 
 GROUPS_PER_REQUEST_MAX: Final = 10_000
 MEMBERS_PER_REQUEST_MAX: Final = 20_000
@@ -228,6 +228,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
                 producer_id=ProducerId(request.producer_id),
                 producer_epoch=ProducerEpoch(request.producer_epoch),
                 offsets=_offset_commit(request.offsets),
+                attempt=attempt_of(request),
             )
         )
         return _committed(request.offsets, result)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import unquote
 
+from ...proto import broker_pb2
+from ..coordination.client_connection import Attempt
 from .errors import Context
 
 _USER_AGENT: Final = "user-agent"
@@ -29,3 +31,10 @@ def client_id(context: Context) -> str:
         if key == _USER_AGENT and isinstance(value, str) and value.startswith(_PREFIX):
             return value.removeprefix(_PREFIX).partition(" grpc-")[0][:_NAME_LENGTH_MAX]
     return ""
+
+
+def attempt_of(
+    request: broker_pb2.InitProducerIdRequest | broker_pb2.CommitTransactionOffsetsRequest,
+) -> Attempt | None:
+    """None if the client does not number its requests."""
+    return Attempt(request.attempt.sender_id, request.attempt.number) if request.HasField("attempt") else None

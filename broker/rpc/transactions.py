@@ -35,7 +35,7 @@ from ..transactions.requests import (
 )
 from .clients import ServedParts
 from .errors import Context, abort, check_count
-from .peer import client_host, client_id
+from .peer import attempt_of, client_host, client_id
 
 IDS_PER_REQUEST_MAX: Final = 10_000
 PRODUCERS_PER_RESPONSE_MAX: Final = 100_000
@@ -244,6 +244,7 @@ def _init_request(request: broker_pb2.InitProducerIdRequest, context: Context) -
         producer_epoch=None if is_new else ProducerEpoch(request.producer_epoch),
         client_id=client_id(context),
         client_host=client_host(context),
+        attempt=attempt_of(request),
     )
 
 

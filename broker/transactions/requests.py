@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, Protocol
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, ProducerEpoch, ProducerId, TopicId
 from ...proto.records.transaction_marker import TransactionMarker
-from ..coordination.client_connection import ClientConnection
+from ..coordination.client_connection import Attempt, ClientConnection
 from ..replication.transactions.verification import AddedPartition
 
 NO_PRODUCER_ID: Final = ProducerId(NONE_ID)
@@ -36,6 +36,7 @@ class InitProducerIdRequest:
     client_id: str = ""
     client_host: str = ""
     connection: ClientConnection | None = None
+    attempt: Attempt | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -251,9 +251,10 @@ class Transaction:
     def _may_be_late(self, request: Request, metadata: TransactionMetadata | None, now_ms: int) -> bool:
         """True if the request must have no effect now, because it may belong to an earlier transaction."""
         if isinstance(request, InitProducerIdRequest):  # it would fence the producer that has sent it
-            if request.producer_id is not None or request.connection is None:
+            origin = request.connection or request.attempt
+            if request.producer_id is not None or origin is None:
                 return False
-            return self._begun_over.holds_back(request.connection, now_ms)
+            return self._begun_over.holds_back(origin, now_ms)
         late = self._late_requests
         if late is None or metadata is None or late.producer != metadata.current:
             return False

@@ -12,7 +12,8 @@
 
 If a record cannot be written, the transaction can only be aborted. With the protocol of KIP-890, each transaction has
 its own producer epoch. A batch or a request of an earlier transaction that arrives late is therefore refused, and an
-abort does not have to wait for anything.
+abort does not have to wait for anything. The first InitProducerId has no epoch yet, and several commits of offsets can
+have the same one, so these requests are numbered.
 """
 
 from __future__ import annotations
@@ -107,6 +108,8 @@ class TransactionManager:
         self._deadline_ms = 0  # of the current one
         self._waiting: set[asyncio.Timeout] = set()
         self._closed = False
+        self._sender_id = cluster.random.getrandbits(64)
+        self._attempts = 0
 
     # --- for the producer -----------------------------------------------------------------------------------------
 
@@ -303,15 +306,22 @@ class TransactionManager:
             raise IllegalStateError(_NOT_OPEN)
 
     async def _initialize(self) -> None:
-        request = pb.InitProducerIdRequest(
+        await self._ask("initialization", "InitProducerId", self._init_request)
+        self._session.begin()
+        self._ready()
+
+    def _init_request(self) -> pb.InitProducerIdRequest:
+        return pb.InitProducerIdRequest(
             producer_id=self.producer_id,
             producer_epoch=self.producer_epoch,
             transactional_id=self.transactional_id,
             transaction_timeout_ms=self._config.transaction_timeout_ms,
+            attempt=self._next_attempt(),
         )
-        await self._ask("initialization", "InitProducerId", request)
-        self._session.begin()
-        self._ready()
+
+    def _next_attempt(self) -> pb.Attempt:
+        self._attempts += 1
+        return pb.Attempt(sender_id=self._sender_id, number=self._attempts)
 
     def _heartbeat(self) -> pb.ProducerHeartbeat:
         return pb.ProducerHeartbeat(
@@ -353,13 +363,13 @@ class TransactionManager:
             producer_epoch=self.producer_epoch,
             commits=commits,
         )
-        await self._ask("commit" if commits else "abort", "EndTransaction", request)
+        await self._ask("commit" if commits else "abort", "EndTransaction", lambda: request)
 
-    async def _ask(self, what: str, name: str, request: Any) -> None:
+    async def _ask(self, what: str, name: str, make_request: Callable[[], Any]) -> None:
         """Sends a request until it is answered, and takes over the producer id and epoch in the response."""
 
         async def attempt() -> Any:
-            response = await self._coordinator.call(name, request)
+            response = await self._coordinator.call(name, make_request())
             if response.error_code:
                 code = ErrorCode.of(response.error_code)
                 raise error_for(code, response.error_message or code.message)
@@ -381,6 +391,7 @@ class TransactionManager:
                 producer_id=self.producer_id,
                 producer_epoch=self.producer_epoch,
                 offsets=request,
+                attempt=self._next_attempt(),
             ),
         )
         retriable: KafkaError | None = None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from klamm.broker.coordination.client_connection import ClientConnection
+from klamm.broker.coordination.client_connection import SENDERS_MAX, Attempt, ClientConnection
 from klamm.broker.groups.late_commits import PRODUCERS_MAX, LateCommits
 from klamm.proto.identifiers import ProducerId
 
@@ -22,3 +22,16 @@ def test_the_producers_that_have_not_committed_for_the_longest_time_are_forgotte
         assert not commits.holds_back(ProducerId(producer_id), NEW, 21)
     assert len(commits) == PRODUCERS_MAX
     assert [commits.holds_back(ProducerId(producer_id), OLD, 22) for producer_id in (1, 0)] == [True, False]
+
+
+def test_a_numbered_commit_is_late_only_after_a_higher_number_of_its_sender() -> None:
+    commits = LateCommits(0)
+    attempts = [Attempt(5, 2), Attempt(5, 1), Attempt(6, 1), Attempt(5, 1), Attempt(5, 3)]
+    assert [commits.holds_back(ProducerId(7), each, 1) for each in attempts] == [False, True, False, True, False]
+
+
+def test_only_the_last_senders_are_remembered() -> None:
+    commits = LateCommits(0)
+    for sender_id in range(SENDERS_MAX + 1):
+        assert not commits.holds_back(ProducerId(7), Attempt(sender_id, 2), 1)
+    assert [commits.holds_back(ProducerId(7), Attempt(sender_id, 1), 2) for sender_id in (1, 0)] == [True, False]

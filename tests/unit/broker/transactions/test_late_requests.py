@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.transactional_id import NAME, TransactionalId
-from klamm.broker.coordination.client_connection import ClientConnection
+from klamm.broker.coordination.client_connection import Attempt, ClientConnection
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
@@ -189,3 +189,21 @@ def test_t24_a_new_producer_is_not_fenced_by_its_own_first_request_that_was_held
     assert client.add(current) is client.end(current) is NONE
     another_process = given_up
     assert begin(another_process) is NONE  # its second attempt
+
+
+def test_a_numbered_request_that_was_held_up_fences_neither_its_producer_nor_the_next_one() -> None:
+    client = OldClient()
+    connection = client.connect()
+
+    def begin(attempt: Attempt) -> ErrorCode:
+        result = client.one.ask(InitProducerIdRequest(NAME, 60_000, attempt=attempt))
+        assert isinstance(result, ProducerResult)
+        if result.error is NONE:
+            client.producer = result
+        return result.error
+
+    for current in (Attempt(sender_id=5, number=2), Attempt(sender_id=6, number=1)):
+        assert begin(current) is NONE
+        client.write(connection)
+        assert begin(Attempt(sender_id=5, number=1)) is AGAIN
+        assert client.add(connection) is client.end(connection) is NONE
