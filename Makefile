@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console test-macos-like check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -95,10 +95,28 @@ test-console: dev  ## use the console in Chromium, which must be installed; PICT
 	$(BIN)/pip install --quiet playwright
 	PICTURES=$(PICTURES) $(BIN)/python -m pytest tests/browser/console_in_browser.py
 
+MACOS_TESTS = tests/imitation/macos/rules_hold.py tests/imitation/macos/clusters.py
+MORE_MACOS_TESTS = tests/smoke/test_cluster.py \
+  tests/unit/deploy/console/records/test_worker.py tests/unit/proto/transport/test_local_sockets.py \
+  tests/unit/deploy/machine/test_reaper.py tests/unit/deploy/machine/test_standing_cluster.py \
+  $(addprefix tests/integration/,test_cut_off.py test_local_cluster.py test_secure_up.py)
+
+test-macos-like: dev  ## run clusters and the test kit under an imitation of macOS; needs a C compiler; SHORT=1 runs only a few tests
+	$(BIN)/python tests/imitation/macos/run.py -m pytest $(MACOS_TESTS) $(if $(SHORT),,$(MORE_MACOS_TESTS))
+
+# Only modules that import something of the system can differ there. Without the others, mypy takes 2 s instead of 12,
+# and must not mind that their names have no types.
+mypy_for = @echo mypy --platform $(1); $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports skip \
+  $(addprefix --disable-error-code ,has-type misc no-any-return untyped-decorator unused-ignore) \
+  $$(grep -rlE --include '*.py' '^ *(import|from) (errno|fcntl|mmap|os|psutil|resource|select|selectors|signal|socket|time)( |$$)' \
+     $(addprefix .types/klamm/,$(2)))
+
 check: dev proto-check  ## check style, types and layers
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(call mypy_for,darwin,proto cluster controller broker client deploy)
+	$(call mypy_for,win32,proto client)
 	$(BIN)/lint-imports
 
 simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds; SEED=17 or HISTORY=17 prints the events of one; DAMAGE=all damages files in every run

@@ -7,6 +7,7 @@ launcher. If the program has changed since then, for example its limit of open f
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping
 from typing import Final
 
@@ -29,6 +30,8 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
     """Returns a value to compare with earlier ones, or None if the system does not tell. `environment` is that of the
     new process.
     """
+    if sys.platform != "linux":
+        return None
     own = "/proc/thread-self"  # threads can differ, and the one that starts a process counts
     try:
         with open(f"{own}/status", encoding="utf-8", errors="replace") as status:

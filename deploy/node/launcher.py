@@ -28,6 +28,8 @@ from ..machine.launch_order import ENDED, REFUSED, STARTED, LaunchOrder, write_s
 from ..machine.reaper import process_start_time
 from .shown_arguments import show_arguments
 
+assert sys.platform == "linux"  # for mypy: on other systems no launcher is started
+
 SERVERS: Final = {
     "klamm.controller": "klamm.controller.server",
     "klamm.broker": "klamm.broker.server",

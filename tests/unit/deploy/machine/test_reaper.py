@@ -31,7 +31,7 @@ sys.stdin.read()
 def _owner(before: str = "", after: str = "") -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-c", OWNER.format(before=before, after=after)],
-        env={**os.environ, "PYTHONPATH": str(FAKE_NODE.parent.parent)},
+        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(FAKE_NODE.parent.parent), *sys.path])},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -96,6 +96,7 @@ def test_owner_killed_while_a_fork_of_it_lives() -> None:
     _kill_and_check(_owner(after=fork))
 
 
+@pytest.mark.skipif(not reaper.HAS_PROC, reason="only /proc tells when the reaper has started")
 def test_reaper_ignores_ctrl_c_and_termination() -> None:
     cluster = fake_cluster()
     cluster.start(wait=False)
@@ -111,8 +112,6 @@ def test_reaper_ignores_ctrl_c_and_termination() -> None:
 def _catches_nothing(pid: int) -> bool:
     """True once the process ignores SIGTERM: before that it has not finished starting."""
     status = Path(f"/proc/{pid}/status")
-    if not status.exists():
-        return True
     ignored = next(line for line in status.read_text().splitlines() if line.startswith("SigIgn"))
     return bool(int(ignored.split()[1], 16) & (1 << (signal.SIGTERM - 1)))
 

@@ -6,6 +6,7 @@ import json
 import os
 import resource
 import shutil
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,6 @@ from harness.free_ports import free_range
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, PortInUseError
 from klamm.deploy.machine.node_process import ProcessState
-from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.quorum_formation import is_formed
 from klamm.deploy.machine.reaper import process_start_time
 from klamm.deploy.machine.removal import remove
@@ -139,21 +139,17 @@ def test_a_folder_that_log_dirs_cannot_name_is_refused(tmp_path: Path) -> None:
 
 def test_port_in_use_starts_nothing(clusters: Clusters) -> None:
     cluster = clusters.create()
-    reservation = PortReservation(port=cluster.layout.brokers[0].port)
-    reservation._socket.listen()
-    with pytest.raises(PortInUseError, match=str(reservation.port)):
+    port = cluster.layout.brokers[0].port
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(PortInUseError, match=str(port)):
         _start(cluster)
-    reservation.close()
     assert set(cluster.states().values()) == {ProcessState.DOWN}
 
 
 def test_kafka_port_in_use_starts_nothing(clusters: Clusters) -> None:
     cluster = clusters.create()
-    reservation = PortReservation(port=cluster.layout.brokers[0].kafka_port or 0)
-    reservation._socket.listen()
-    with pytest.raises(PortInUseError, match=str(reservation.port)):
+    port = cluster.layout.brokers[0].kafka_port or 0
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(PortInUseError, match=str(port)):
         _start(cluster)
-    reservation.close()
 
 
 def test_a_cluster_of_an_older_version_gets_kafka_ports_once_it_is_down(clusters: Clusters) -> None:
@@ -174,11 +170,10 @@ def test_a_cluster_of_an_older_version_gets_kafka_ports_once_it_is_down(clusters
 
 def test_kafka_ports_that_are_asked_for_and_in_use_are_an_error(clusters: Clusters) -> None:
     cluster = clusters.create()
-    reservation = PortReservation()
-    reservation._socket.listen()
-    with pytest.raises(PortInUseError, match=str(reservation.port)):
-        cluster.with_kafka_ports(reservation.port)
-    reservation.close()
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        with pytest.raises(PortInUseError, match=str(port)):
+            cluster.with_kafka_ports(port)
 
 
 def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:

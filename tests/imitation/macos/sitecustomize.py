@@ -1,0 +1,62 @@
+"""Takes from Python and psutil what they lack on macOS. `rules.c` has the rules of the kernel."""
+
+import ctypes
+import importlib.machinery
+import os
+import resource
+import signal
+import socket
+import sys
+
+sys.path.insert(0, os.path.dirname(os.path.dirname(__file__)))
+from other_platform import hide, show_platform
+
+del sys.path[0]
+
+hide(os, "pidfd_open P_PIDFD fdatasync posix_fadvise posix_fallocate pipe2 memfd_create eventfd splice O_DIRECT")
+hide(os, "sched_getaffinity sched_setaffinity sched_getscheduler getresuid")
+hide(signal, "pidfd_send_signal sigtimedwait sigwaitinfo")
+hide(socket, "SO_PEERCRED SO_PASSCRED TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT TCP_INFO MSG_MORE")
+hide(resource, "prlimit RUSAGE_THREAD")
+show_platform("darwin")
+
+_set_limit = resource.setrlimit
+
+
+def _set_limit_but_of_memory(kind, limits):
+    if kind == resource.RLIMIT_AS:
+        raise ValueError("current limit exceeds maximum limit")
+    _set_limit(kind, limits)
+
+
+resource.setrlimit = _set_limit_but_of_memory
+
+
+class _PsutilOfMacos:
+    """Finds psutil as usual, lets it read /proc, and leaves it only what it can do on macOS."""
+
+    def find_spec(self, name, path=None, target=None):
+        spec = importlib.machinery.PathFinder.find_spec(name) if name == "psutil" else None
+        if spec is not None:
+            self._execute, spec.loader.exec_module = spec.loader.exec_module, self._exec_module
+        return spec
+
+    def _exec_module(self, psutil):
+        shows_proc = ctypes.c_int.in_dll(ctypes.CDLL(None), "shows_proc")
+        shows_proc.value = 1
+        try:
+            self._execute(psutil)
+        finally:
+            shows_proc.value = 0
+        psutil.PROCFS_PATH = "/./proc"
+        for name in ("io_counters", "ionice", "rlimit", "cpu_affinity", "cpu_num", "memory_maps"):
+            if hasattr(psutil.Process, name):
+                delattr(psutil.Process, name)
+
+        def only_for_root(*_, **__):
+            raise psutil.AccessDenied
+
+        psutil.net_connections = only_for_root
+
+
+sys.meta_path.insert(0, _PsutilOfMacos())
