@@ -7,6 +7,11 @@ import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from ..proto.operating_system import USE_WSL
+
+if sys.platform == "win32":  # before the other imports, which fail there
+    sys.exit(USE_WSL)
+
 from ..cluster.process.allocator import keep_freed_memory
 from ..cluster.process.log_format import report_logs_loaded, report_waiting
 from ..cluster.process.long_lived import LongLivedReplicas

@@ -8,6 +8,11 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from ..proto.operating_system import USE_WSL
+
+if sys.platform == "win32":  # before the other imports, which fail there
+    sys.exit(USE_WSL)
+
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
 from ..cluster.process.system_clock import SystemClock
 from .config import ControllerConfig

@@ -25,6 +25,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ..proto.operating_system import USE_WSL
+
+if sys.platform == "win32":  # before the other imports, which fail there
+    sys.exit(USE_WSL)
+
 from ..cluster.settings.kafka_properties import from_kafka
 from ..cluster.settings.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
 from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network

@@ -27,7 +27,7 @@ from ..proto.transport.node_network import TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
-from .machine.errors import ClusterStateError, WaitTimeoutError
+from .machine.errors import ClusterStateError, WaitTimeoutError, check_operating_system
 from .machine.launcher import LAUNCHER
 from .machine.layout import (
     CONTROLLER,
@@ -92,6 +92,7 @@ class LocalCluster:
 
         With `secure`, clients need TLS and a login, and may do only what they are allowed to. See `client_settings`.
         """
+        check_operating_system()
         if brokers < 0 or controllers < 1:
             raise ValueError(
                 f"a cluster needs at least one controller, and cannot have {controllers} controllers and {brokers} "

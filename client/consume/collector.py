@@ -46,4 +46,5 @@ def _go_on_after_fork() -> None:
         gc.enable()
 
 
-os.register_at_fork(after_in_child=_go_on_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_go_on_after_fork)

@@ -163,7 +163,8 @@ def _forget_after_fork() -> None:
     _current, _lock = None, threading.RLock()  # a thread that does not exist here may have held the old lock
 
 
-os.register_at_fork(after_in_child=_forget_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_forget_after_fork)
 
 
 def _new_event_loop() -> asyncio.AbstractEventLoop:

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from ..machine.errors import DeployError
+from ..machine.errors import DeployError, check_operating_system
 from ..machine.layout import CONFIG_FILE
 from ..machine.security_files import first_user_options
 from ..machine.standing_cluster import StandingCluster, exists, lock, no_cluster
@@ -44,6 +44,7 @@ def recover(
     first; brokers may keep running. Without --config, it recovers the cluster of `klamm up`. See "Lost controllers" in
     docs/operations.md.
     """
+    check_operating_system()
     files = config or sorted(folder.glob(f"*/{CONFIG_FILE}"))
     if not files:
         raise DeployError(f"{no_cluster(folder)}, or name the file of a node on this machine with --config")

@@ -15,7 +15,7 @@ import typer
 from ...client.operations.status.health import is_majority
 from ...client.security import FILE_VARIABLE
 from ..machine.client_settings import FILES, settings_path
-from ..machine.errors import DeployError, PortInUseError
+from ..machine.errors import DeployError, PortInUseError, check_operating_system
 from ..machine.layout import ClusterLayout, check_new_folder
 from ..machine.node_process import ProcessState
 from ..machine.ports import PortReservation
@@ -90,6 +90,7 @@ def up(
     folder: Folder = FOLDER,
 ) -> None:
     """Start a cluster in the background. If this folder has a stopped one, start that again."""
+    check_operating_system()
     if controllers not in (None, 1, 3, 5):
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
     options = UpOptions(brokers, controllers, broker_port, controller_port, kafka_port, http_port, combined, secure)
@@ -119,6 +120,7 @@ def up(
 
 def down(folder: Folder = FOLDER) -> None:
     """Stop the cluster. Its data is kept."""
+    check_operating_system()
     if not exists(folder):
         check_no_nodes(folder)
         say(f"There is no cluster in {folder}.")
@@ -144,6 +146,7 @@ def clean(
     folder: Folder = FOLDER,
 ) -> None:
     """Delete the cluster in this folder with all its data. It must be stopped first. Other files are kept."""
+    check_operating_system()
     if not exists(folder):
         check_no_nodes(folder)
         say(f"There is no cluster in {folder}.")

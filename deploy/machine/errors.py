@@ -13,9 +13,17 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ...proto.operating_system import USE_WSL, can_run_servers
+
 
 class DeployError(Exception):
     """An operation on a local cluster failed. The message says what is wrong and what to do."""
+
+
+def check_operating_system() -> None:
+    """:raises DeployError: nodes cannot run here"""
+    if not can_run_servers():
+        raise DeployError(USE_WSL)
 
 
 class PortInUseError(DeployError):

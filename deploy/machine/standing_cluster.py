@@ -12,7 +12,6 @@ The state file is replaced atomically after each change.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import json
 import subprocess
 import sys
@@ -23,9 +22,10 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from ...client.operations.status.cluster_status import ClusterStatus
+from ...proto.operating_system import can_run_servers, lock_file
 from ...proto.transport.node_network import TCP
 from .cluster_processes import ClusterProcesses
-from .errors import ClusterStateError, NodeStateError, PortInUseError
+from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system
 from .launcher import LAUNCHER
 from .layout import CONTROLLER, ClusterLayout, NodeSpec, lay_out, local_network, process_count
 from .local_status import local_status
@@ -119,6 +119,7 @@ class StandingCluster:
 
         :raises ClusterStateError: there is none, or its state file cannot be read
         """
+        check_operating_system()
         path = state_path(folder)
         try:
             state = json.loads(path.read_text(encoding="utf-8"))
@@ -317,8 +318,8 @@ def recorded_processes(state: Any, folder: Path) -> dict[str, ProcessIdentity]:
 
 
 def exists(folder: Path) -> bool:
-    """True if the folder has a cluster."""
-    return state_path(folder).exists()
+    """True if the folder has a cluster. For Windows it has none: only programs in WSL can see its processes."""
+    return can_run_servers() and state_path(folder).exists()
 
 
 @contextlib.contextmanager
@@ -327,11 +328,12 @@ def lock(folder: Path) -> Iterator[None]:
 
     :raises ClusterStateError: another command is running, or the folder does not exist
     """
+    check_operating_system()
     if not folder.is_dir():
         raise no_cluster(folder)
     with (folder / LOCK_FILE).open("a") as file:  # a file of this name that is somebody else's keeps its content
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file.fileno())
         except BlockingIOError as error:
             raise ClusterStateError(
                 f"another klamm command is using {folder}; try again when it has finished"

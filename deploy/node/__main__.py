@@ -9,6 +9,11 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from ...proto.operating_system import USE_WSL
+
+if sys.platform == "win32":  # before the other imports, which fail there
+    sys.exit(USE_WSL)
+
 from ...broker import __main__ as broker
 from ...cluster.process.allocator import keep_freed_memory
 from ...cluster.process.node_main import argument_parser, run_process, serve

@@ -71,7 +71,7 @@ def _with_each(do: Callable[[socket.socket], None]) -> None:
             if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 continue
             with socket.socket(fileno=os.dup(descriptor)) as found:  # closes only the duplicate
-                if found.family == socket.AF_UNIX:
+                if sys.platform != "win32" and found.family == socket.AF_UNIX:
                     do(found)
         except OSError:  # another thread has closed it meanwhile, or it is not connected
             continue

@@ -15,9 +15,12 @@ from __future__ import annotations
 import os
 import socket
 import stat
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from ..operating_system import USE_WSL
 
 if TYPE_CHECKING:
     from .tls.certificates import Certificates
@@ -82,6 +85,8 @@ def make_private(folder: Path) -> None:
 
     :raises SocketDirectoryError: somebody can
     """
+    if sys.platform == "win32":
+        raise SocketDirectoryError(USE_WSL)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = folder.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & _FOR_OTHERS:
@@ -93,6 +98,8 @@ def make_private(folder: Path) -> None:
 
 def _is_served(path: Path) -> bool:
     """True if a process accepts connections there. gRPC would take its socket away."""
+    if sys.platform == "win32":
+        return False
     with socket.socket(socket.AF_UNIX) as probe:
         try:
             probe.connect(str(path))

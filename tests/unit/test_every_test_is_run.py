@@ -29,4 +29,5 @@ def test_a_file_with_tests_is_collected_or_has_a_target_of_its_own() -> None:
         if not path.name.startswith("test_") and has_tests.search(path.read_text(encoding="utf-8"))
     ]
     assert "tests/readme/compiled_install.py" in not_collected
-    assert [path for path in not_collected if path not in MAKEFILE] == []
+    started_by_a_test = ["tests/imitation/windows/clients.py"]  # test_like_windows.py
+    assert [path for path in not_collected if path not in MAKEFILE] == started_by_a_test

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import base64
 import errno
-import fcntl
 import json
 import os
+import sys
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from ....proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from ....proto.errors import CorruptRecordError, KafkaConfigurationError
+from ....proto.operating_system import lock_file
 from ....proto.records.batch import parse_header, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder, read_batch
 from ...admin.security import ClientQuota, StoredCredential
@@ -177,7 +178,7 @@ class Archive:
         """
         with open(os.open(self.folder / _LOCK, os.O_RDWR | os.O_CREAT, 0o600), "wb") as file:
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock_file(file.fileno())
             except BlockingIOError:
                 raise KafkaConfigurationError(
                     f"another backup is writing to {self.folder}; try again when it has finished"
@@ -459,7 +460,7 @@ def _readable_bytes(path: Path) -> bytes:
     except FileNotFoundError:
         return b""
     except OSError as error:
-        if error.errno != errno.EIO:
+        if sys.platform == "win32" or error.errno != errno.EIO:  # Windows has no pread
             raise
     data = bytearray()
     with suppress(OSError), path.open("rb", buffering=0) as file:
@@ -480,7 +481,7 @@ def _create_private(path: Path) -> int:
 def _write_whole(path: Path, text: str) -> None:
     """Replaces the file, which only its owner can read."""
     unfinished = Path(f"{path}{_UNFINISHED}")
-    with open(_create_private(unfinished), "w", encoding="utf-8") as file:
+    with open(_create_private(unfinished), "w", encoding="utf-8", newline="\n") as file:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())

@@ -1,0 +1,36 @@
+"""Under an imitation of Windows, clients work, and what would start a server says that it needs WSL."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from klamm.deploy.local import LocalCluster
+
+pytestmark = pytest.mark.integration
+
+IMITATION = Path(__file__).parent.parent / "imitation" / "windows"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    with LocalCluster(brokers=1, controllers=1, combined=True) as cluster:
+        yield cluster
+
+
+def test_clients_work_and_servers_ask_for_wsl(cluster: LocalCluster, tmp_path: Path) -> None:
+    environment = {"PYTHONPATH": str(IMITATION), "WSL_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
+    options = ["-q", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "-p", "klamm.deploy.pytest_plugin"]
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "pytest", *options, IMITATION / "clients.py"],
+        cwd=tmp_path,
+        env=os.environ | environment | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
