@@ -28,7 +28,7 @@ import grpc.aio
 from ..cluster.confirmed_clock import ConfirmedClock
 from ..cluster.image import Endpoint, MetadataImage
 from ..cluster.process.file_system import FileSystem, RealFileSystem
-from ..cluster.process.held_port import can_share_held_port, hold_port, release_port
+from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import grpc_connections_max, node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
@@ -39,6 +39,7 @@ from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
+from ..proto.operating_system import can_share_held_port
 from ..proto.transport.cancellation import end_tasks
 from ..proto.transport.channels import broker_server, node_server, open_node_port, open_port
 from ..proto.transport.node_network import SocketDirectoryError

@@ -5,7 +5,6 @@ On Linux, clients are refused at once and try another server, instead of waiting
 
 from __future__ import annotations
 
-import functools
 import socket
 
 
@@ -29,20 +28,6 @@ def hold_port(host: str, port: int) -> list[socket.socket]:
         release_port(held)
         raise
     return held
-
-
-@functools.cache
-def can_share_held_port() -> bool:
-    """True if a second socket can listen on a port that is held, as on Linux. macOS and the BSDs refuse that."""
-    with socket.socket() as first, socket.socket() as second:
-        for each in (first, second):
-            each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            first.bind(("127.0.0.1", 0))
-            second.bind(first.getsockname())
-        except OSError:
-            return False
-    return True
 
 
 def release_port(held: list[socket.socket]) -> None:

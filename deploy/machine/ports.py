@@ -19,7 +19,7 @@ import socket
 from collections.abc import Iterator
 from typing import Final
 
-from ...cluster.process.held_port import can_share_held_port
+from ...proto.operating_system import can_share_held_port
 from .errors import PortForbiddenError, PortInUseError
 
 UNASSIGNED_PORTS: Final = range(20_000, 30_000)
