@@ -45,6 +45,7 @@ from ..proto.transport.channels import broker_server, node_server, open_node_por
 from ..proto.transport.node_network import SocketDirectoryError
 from ..proto.transport.shielding import shielded
 from ..proto.transport.tls.certificates import Certificates
+from .access.client_warnings import ClientWarnings
 from .config import BROKER_DEFINITION, BrokerConfig
 from .coordination.replica_log import ReplicaStateLogs
 from .groups.coordinator import GroupCoordinator
@@ -504,6 +505,7 @@ class BrokerServer:
         authorizer = Authorizer(config.authorization, lambda: self._metadata.image, self._clock)
         self._metadata.add_listener(authorizer.metadata_applied)
         quotas = ClientQuotas(lambda: self._metadata.image, self._clock)
+        warnings = ClientWarnings(self._clock)
         self._service = BrokerService(
             commands,
             self._replica_manager,
@@ -514,6 +516,7 @@ class BrokerServer:
             authorizer,
             quotas,
             self._logins,
+            warnings,
         )
         broker_pb2_grpc.add_BrokerServicer_to_server(self._service, self._grpc)
         if self._for_nodes is not None and config.network.socket_dir is not None:
@@ -534,6 +537,7 @@ class BrokerServer:
             verifier=self._transactions.verifier,
             authorizer=authorizer,
             quotas=quotas,
+            client_warnings=warnings,
             fetch_sessions=fetch_sessions(config.fetch_sessions_max),
             login_counts=self._logins.counts,
         )
@@ -546,6 +550,7 @@ class BrokerServer:
             fetch_sessions=self._kafka_context.fetch_sessions,
             connections=dict if self._kafka is None else self._kafka.connection_counts,
             remote_offsets=RemoteOffsets(lambda: self._metadata.image, config.network),
+            client_warnings=warnings,
             per_partition=config.monitoring.per_partition,
             security=partial(security_families, config.listeners_with_logins, self._logins.counts, authorizer),
         )

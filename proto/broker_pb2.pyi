@@ -3872,3 +3872,91 @@ class GiveUpDamagedResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GiveUpDamagedResponse: _TypeAlias = GiveUpDamagedResponse  # noqa: Y015
+
+@_typing.final
+class ListClientWarningsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListClientWarningsRequest: _TypeAlias = ListClientWarningsRequest  # noqa: Y015
+
+@_typing.final
+class ListClientWarningsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WARNINGS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientWarningDescription]:
+        """one for each kind and client id; at most 200 of a kind"""
+
+    def __init__(
+        self,
+        *,
+        warnings: _abc.Iterable[Global___ClientWarningDescription] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["warnings", b"warnings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListClientWarningsResponse: _TypeAlias = ListClientWarningsResponse  # noqa: Y015
+
+@_typing.final
+class ClientWarningDescription(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    CLIENT_ID_FIELD_NUMBER: _builtins.int
+    LIBRARY_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    REMEDY_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    FIRST_TIME_MS_FIELD_NUMBER: _builtins.int
+    LAST_TIME_MS_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """such as "weak_acks"; docs/client-warnings.md lists them"""
+    client_id: _builtins.str
+    library: _builtins.str
+    """this field and the next five are about the last occurrence; "": not known"""
+    host: _builtins.str
+    message: _builtins.str
+    remedy: _builtins.str
+    topic: _builtins.str
+    group_id: _builtins.str
+    count: _builtins.int
+    first_time_ms: _builtins.int
+    last_time_ms: _builtins.int
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        client_id: _builtins.str = ...,
+        library: _builtins.str = ...,
+        host: _builtins.str = ...,
+        message: _builtins.str = ...,
+        remedy: _builtins.str = ...,
+        topic: _builtins.str = ...,
+        group_id: _builtins.str = ...,
+        count: _builtins.int = ...,
+        first_time_ms: _builtins.int = ...,
+        last_time_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "count", b"count", "first_time_ms", b"first_time_ms", "group_id", b"group_id", "host", b"host", "kind", b"kind", "last_time_ms", b"last_time_ms", "library", b"library", "message", b"message", "remedy", b"remedy", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClientWarningDescription: _TypeAlias = ClientWarningDescription  # noqa: Y015

@@ -170,6 +170,11 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.FromString,
                 )
+        self.ListClientWarnings = channel.unary_unary(
+                '/klamm.v1.Broker/ListClientWarnings',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.ListClientWarningsRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.ListClientWarningsResponse.FromString,
+                )
         self.AddController = channel.unary_unary(
                 '/klamm.v1.Broker/AddController',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.AddControllerRequest.SerializeToString,
@@ -492,6 +497,13 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListClientWarnings(self, request, context):
+        """The mistakes of clients that this broker has noticed in the last 24 hours.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AddController(self, request, context):
         """Gives a controller a vote, or takes it away (KIP-853).
         """
@@ -793,6 +805,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.DropSetAside,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.SerializeToString,
+            ),
+            'ListClientWarnings': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListClientWarnings,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.ListClientWarningsRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.ListClientWarningsResponse.SerializeToString,
             ),
             'AddController': grpc.unary_unary_rpc_method_handler(
                     servicer.AddController,
@@ -1443,6 +1460,23 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DropSetAside',
             klamm_dot_proto_dot_broker__pb2.DropSetAsideRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.DropSetAsideResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ListClientWarnings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ListClientWarnings',
+            klamm_dot_proto_dot_broker__pb2.ListClientWarningsRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.ListClientWarningsResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -87,6 +87,8 @@ class BrokerStub:
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]
     DropSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DropSetAsideRequest, _broker_pb2.DropSetAsideResponse]
+    ListClientWarnings: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListClientWarningsRequest, _broker_pb2.ListClientWarningsResponse]
+    """The mistakes of clients that this broker has noticed in the last 24 hours."""
     AddController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]
@@ -172,6 +174,8 @@ class BrokerAsyncStub(BrokerStub):
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]  # type: ignore[assignment]
     DropSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.DropSetAsideRequest, _broker_pb2.DropSetAsideResponse]  # type: ignore[assignment]
+    ListClientWarnings: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListClientWarningsRequest, _broker_pb2.ListClientWarningsResponse]  # type: ignore[assignment]
+    """The mistakes of clients that this broker has noticed in the last 24 hours."""
     AddController: _aio.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]  # type: ignore[assignment]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _aio.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]  # type: ignore[assignment]
@@ -440,6 +444,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.DropSetAsideRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.DropSetAsideResponse, _abc.Awaitable[_broker_pb2.DropSetAsideResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ListClientWarnings(
+        self,
+        request: _broker_pb2.ListClientWarningsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.ListClientWarningsResponse, _abc.Awaitable[_broker_pb2.ListClientWarningsResponse]]:
+        """The mistakes of clients that this broker has noticed in the last 24 hours."""
 
     @_abc_1.abstractmethod
     def AddController(

@@ -48,6 +48,10 @@ class UnservedVersionError(WireError):
     """The API is served, but not in this version."""
 
 
+class OutdatedVersionError(UnservedVersionError):
+    """The version is older than all that are served. A warning about the client has said so."""
+
+
 class ReconnectError(WireError):
     """Raised by a handler to close the connection: no response would make this client try again."""
 

@@ -21,6 +21,7 @@ from ...proto.identifiers import TopicId
 from ..membership.commands import AdminCommands
 from ..security.client_quotas import NAME_LENGTH_MAX
 from .client import Client
+from .client_watch import ClientWatch
 
 _ABOUT_ACLS: Final = frozenset({"create_acls", "delete_acls"})
 _DISABLED: Final = ErrorCode.SECURITY_DISABLED
@@ -65,16 +66,22 @@ def _refused_configs(entry: command_pb2.AlterConfigsResource) -> command_pb2.Alt
 class ClientCommands:
     """Submits commands for one client."""
 
-    __slots__ = ("_client", "_client_id", "_commands", "_on_throttle")
+    __slots__ = ("_client", "_client_id", "_commands", "_on_throttle", "_watch")
 
     def __init__(
-        self, commands: AdminCommands, client: Client, client_id: str, on_throttle: Callable[[int], None]
+        self,
+        commands: AdminCommands,
+        client: Client,
+        client_id: str,
+        on_throttle: Callable[[int], None],
+        watch: ClientWatch,
     ) -> None:
         """`on_throttle` is called with the milliseconds for which the client should pause after a command."""
         self._commands = commands
         self._client = client
         self._client_id = client_id[:NAME_LENGTH_MAX]  # it goes into the controllers' journal
         self._on_throttle = on_throttle
+        self._watch = watch
 
     async def submit(self, command: Command, timeout_ms: int) -> CommandResponse:
         """See `AdminCommands.submit`. The controllers learn for whom the broker asks."""
@@ -97,6 +104,10 @@ class ClientCommands:
         identity = self._client.identity
         command.principal, command.client_host, command.client_id = identity.principal, identity.host, self._client_id
 
+    def _sign_creation(self, command: Command) -> None:
+        self._sign(command)
+        self._watch.creates_by_use(topic.name for topic in command.create_topics.topics)
+
     async def _submit(self, command: Command, timeout_ms: int) -> CommandResponse:
         # Not for the controllers to decide: those of other versions would come to another result.
         mistake = address_mistake(command.alter_client_quotas.quotas)
@@ -104,6 +115,8 @@ class ClientCommands:
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=mistake)
         response = await self._commands.submit(command, timeout_ms)
         self._on_throttle(response.throttle_time_ms)
+        if not command.create_topics.validate_only:
+            self._watch.created(command.create_topics.topics, response.create_topics.topics)
         return response
 
     def _may_create_any(self, kind: str) -> bool:
@@ -146,15 +159,15 @@ class ClientCommands:
         """Creates missing topics on first use. Returns the names of those that the client may not create."""
         names = list(names)
         if self._client.is_free or not self._commands.auto_create_topics:
-            await self._commands.create_missing(names, self._sign)
+            await self._commands.create_missing(names, self._sign_creation)
             return frozenset()
         topics = self._commands.image().topics
         missing = [name for name in names if name not in topics]
         if self._may_create_any("create_topics"):
-            await self._commands.create_missing(missing, self._sign)
+            await self._commands.create_missing(missing, self._sign_creation)
             return frozenset()
         allowed = self._client.topics(Operation.CREATE, missing)
-        await self._commands.create_missing((name for name in missing if name in allowed), self._sign)
+        await self._commands.create_missing((name for name in missing if name in allowed), self._sign_creation)
         return frozenset(missing) - allowed
 
 

@@ -39,6 +39,7 @@ from ..groups.group_request import (
 if TYPE_CHECKING:
     from ..groups.coordinator import GroupCoordinator
     from .client import Client
+    from .client_watch import ClientWatch
 
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
@@ -46,12 +47,15 @@ _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 class ClientGroups:
     """Has the methods of `GroupCoordinator` that clients may call."""
 
-    __slots__ = ("_client", "_groups", "_image")
+    __slots__ = ("_client", "_groups", "_image", "_watch")
 
-    def __init__(self, groups: GroupCoordinator, client: Client, image: Callable[[], MetadataImage]) -> None:
+    def __init__(
+        self, groups: GroupCoordinator, client: Client, image: Callable[[], MetadataImage], watch: ClientWatch
+    ) -> None:
         self._groups = groups
         self._client = client
         self._image = image
+        self._watch = watch
 
     async def find(self, group_id: str) -> BrokerId | ErrorCode:
         return self._client.group_error(Operation.DESCRIBE, group_id) or await self._groups.find(group_id)
@@ -103,7 +107,9 @@ class ClientGroups:
         allowed = self._client.topics(Operation.READ, (offset.topic for offset in request.offsets))
         rest = tuple(offset for offset in request.offsets if offset.topic in allowed)
         if len(rest) == len(request.offsets):
-            return await self._groups.commit_offsets(request)
+            result = await self._groups.commit_offsets(request)
+            self._watch.committed(request, result.errors)
+            return result
         result = await self._groups.commit_offsets(replace(request, offsets=rest)) if rest else OffsetCommitResult(())
         return _with_refused(request, allowed, result)
 

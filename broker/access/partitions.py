@@ -18,6 +18,7 @@ from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, LeaderEpoch, TopicPartit
 from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ..replication.partition_request import (
+    ACKS_ALL,
     EpochEndOffsetOutcome,
     Fetch,
     FetchOutcome,
@@ -33,12 +34,14 @@ if TYPE_CHECKING:
     from ..log.producer_entry import ProducerEntry
     from ..replication.replica_manager import ReplicaManager
     from .client import Client
+    from .client_watch import ClientWatch
 
 NAMES_MAX: Final = 10_000
 """Remembered names of one kind for each client."""
 WAIT_MS_MAX: Final = 300_000
 """The longest that a produce waits for replicas, or a fetch for records."""
 
+_WATCH_INTERVAL: Final = 100
 _FLAGS_POSITION: Final = 22
 """In a batch: the low byte of its attributes."""
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -54,11 +57,22 @@ _Outcome = TypeVar("_Outcome")
 class ClientPartitions:
     """Has the methods of `ReplicaManager`, `Appender` and `Reader` that clients may call."""
 
-    __slots__ = ("_client", "_readable", "_replicas", "_rules", "_transactional_ids", "_writable")
+    __slots__ = (
+        "_client",
+        "_readable",
+        "_replicas",
+        "_rules",
+        "_transactional_ids",
+        "_unwatched",
+        "_watch",
+        "_writable",
+    )
 
-    def __init__(self, replicas: ReplicaManager, client: Client) -> None:
+    def __init__(self, replicas: ReplicaManager, client: Client, watch: ClientWatch) -> None:
         self._replicas = replicas
         self._client = client
+        self._watch = watch
+        self._unwatched = 0  # requests without acks=all that pass before the watch sees the next
         self._rules: AccessRules | None = None  # those that allowed everything below
         self._readable: set[str] = set()
         self._writable: set[str] = set()
@@ -106,6 +120,11 @@ class ClientPartitions:
                 refused[len(admitted) + len(refused)] = refusal
         if not 0 <= timeout_ms <= WAIT_MS_MAX:
             timeout_ms = limit_wait(timeout_ms)
+        if acks != ACKS_ALL and admitted:
+            self._unwatched -= 1
+            if self._unwatched < 0:
+                self._unwatched = _WATCH_INTERVAL
+                self._watch.wrote_without_all_acks(admitted[0].topic, acks)
         outcomes = self._replicas.appender.append(admitted, acks, timeout_ms, transaction)
         if not refused:
             return outcomes, admitted
@@ -158,7 +177,10 @@ class ClientPartitions:
                 if partition.topic not in self._readable and not self.may_read(partition.topic):
                     refused[place] = NOT_READABLE
         if not refused:
-            return self._replicas.reader.read(fetch)
+            outcomes = self._replicas.reader.read(fetch)
+            if fetch.beside_aborted:
+                self._watch.read_uncommitted(fetch.beside_aborted.pop())
+            return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
         return with_refused(self._replicas.reader.read(replace(fetch, partitions=readable, first=first)), refused)

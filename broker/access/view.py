@@ -13,6 +13,8 @@ from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from .client import Client
+from .client_warnings import ClientWarnings
+from .client_watch import ClientWatch
 from .commands import ClientCommands
 from .groups import ClientGroups
 from .partitions import ClientPartitions
@@ -34,6 +36,9 @@ class BrokerParts(Protocol):
 
     @property
     def authorizer(self) -> Authorizer: ...
+
+    @property
+    def client_warnings(self) -> ClientWarnings: ...
 
     @property
     def groups(self) -> GroupCoordinator: ...
@@ -61,6 +66,7 @@ class ClientView:
     broker: BrokerParts
     client: ClientIdentity
     called: str = field(init=False, default="")  # the name that the client has given itself: `client.id`
+    software: str = field(init=False, default="")  # the name and version of its library, if it has sent them
     throttle_ms: int = field(init=False, default=0)  # how long the controllers want it to pause
     _partitions: ClientPartitions | None = field(init=False, default=None, repr=False, compare=False)
 
@@ -74,6 +80,12 @@ class ClientView:
         """What the client may do. Callers ask it only where no part below does."""
         return Client(self.client, self.broker.authorizer)
 
+    @property
+    def watch(self) -> ClientWatch:
+        """What notices the client's mistakes."""
+        broker = self.broker
+        return ClientWatch(broker.client_warnings, broker.image, self.called, self.software, self.client.host)
+
     def allows(
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
@@ -82,20 +94,20 @@ class ClientView:
 
     @property
     def commands(self) -> ClientCommands:
-        return ClientCommands(self.broker.admin, self.rights, self.called, self._set_throttle_ms)
+        return ClientCommands(self.broker.admin, self.rights, self.called, self._set_throttle_ms, self.watch)
 
     def _set_throttle_ms(self, pause_ms: int) -> None:
         self.throttle_ms = pause_ms
 
     @property
     def groups(self) -> ClientGroups:
-        return ClientGroups(self.broker.groups, self.rights, self.broker.image)
+        return ClientGroups(self.broker.groups, self.rights, self.broker.image, self.watch)
 
     @property
     def partitions(self) -> ClientPartitions:
         """The same object each time, because it remembers what is allowed."""
         if self._partitions is None:
-            self._partitions = ClientPartitions(self.broker.replica_manager, self.rights)
+            self._partitions = ClientPartitions(self.broker.replica_manager, self.rights, self.watch)
         return self._partitions
 
     @property

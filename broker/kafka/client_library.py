@@ -55,6 +55,13 @@ def library_of(request: Any, version: int) -> ClientLibrary:
     return ClientLibrary.GIVES_UP if name == "kafka-python" else ClientLibrary.OTHER
 
 
+def software_of(request: Any) -> str:
+    """The name and version of the software in this request of ApiVersions; "" if it has none."""
+    name, version = get(request, "client_software_name", ""), get(request, "client_software_version", "")
+    software = f"{name[:60]} {version[:60]}".strip()
+    return software if software.isascii() and software.isprintable() else ""
+
+
 class Evidence(Enum):
     """What the test of a special case shows."""
 

@@ -19,7 +19,7 @@ from typing import Any, Final, cast
 
 from ...cluster.process.time_slice import TIME_SLICE_SECONDS
 from ...cluster.security.quotas import CONNECTION_CREATION_RATE
-from ...proto.kafka_types import WireError
+from ...proto.kafka_types import OutdatedVersionError, WireError
 from ..security.identity import NOBODY, identify
 from ..security.sasl.exchange import LoginError
 from .dispatch import Dispatcher, Encode, Slot
@@ -396,6 +396,9 @@ class Connection(asyncio.BufferedProtocol):
                 self._dispatcher.dispatch(frame, self)
             else:
                 login.step(frame, self)
+        except OutdatedVersionError:
+            self._closing = True  # without a line for each connection: such clients try again many times a second
+            self.close("its client is too old")
         except WireError as error:
             self.close(str(error))
         except Exception:

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from ...cluster.image import MetadataImage
 from ...cluster.process.monitoring.metrics import Histogram
+from ...cluster.process.system_clock import SystemClock
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId
+from ..access.client_warnings import ClientWarnings
 from ..access.view import ClientView
 from ..config import BrokerConfig
 from ..coordination.client_connection import ClientConnection
@@ -60,6 +62,7 @@ class BrokerContext:
     verifier: TransactionVerifier
     authorizer: Authorizer
     quotas: ClientQuotas
+    client_warnings: ClientWarnings = field(default_factory=lambda: ClientWarnings(SystemClock()))
     fetch_sessions: FetchSessions = field(default_factory=lambda: fetch_sessions(1000))
     unsent_responses: UnsentResponses = field(default_factory=UnsentResponses)
     topic_descriptions: TopicDescriptions = field(default_factory=TopicDescriptions)

@@ -15,13 +15,14 @@ from functools import partial
 from time import perf_counter
 from typing import Any, Final, NamedTuple, Never, Protocol
 
-from ...proto.kafka_types import UnservedVersionError, WireError, WireReader
+from ...proto.kafka_types import OutdatedVersionError, UnservedVersionError, WireError, WireReader
+from ..access.client_watch import ClientWatch
 from ..security.identity import ClientIdentity
-from .client_library import BegunTransaction, ClientLibrary, library_of
+from .client_library import BegunTransaction, ClientLibrary, library_of, software_of
 from .context import RequestContext
 from .listener_context import ListenerContext
 from .route import API_VERSIONS_KEY, PLAIN_REQUEST_BYTES_MAX, Deferred, Parts, Route, encoded_response, find_route
-from .table import APIS
+from .table import APIS, Api
 from .throttling import metered
 
 HEADER: Final = struct.Struct(">hhi")
@@ -86,6 +87,7 @@ class Dispatcher:
         "_library",
         "_listener_name",
         "_opened_ms",
+        "_software",
         "client",
     )
 
@@ -98,6 +100,7 @@ class Dispatcher:
         self._opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None
         self._library = ClientLibrary.OTHER
+        self._software = ""
         self._begun = BegunTransaction()
         self.client = client
 
@@ -124,7 +127,13 @@ class Dispatcher:
         if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER.size):
             route, context, position = last.route, last.context, last.position
         else:
-            found = _find_route_or_respond(key, version, correlation_id, connection)
+            try:
+                found = _find_route_or_respond(key, version, correlation_id, connection)
+            except UnservedVersionError as error:
+                if not 0 <= version < APIS[key].min_version:
+                    raise
+                self._warn_of_old_version(frame, APIS[key], version)
+                raise OutdatedVersionError(str(error)) from None
             if found is None:
                 return
             route = found
@@ -167,6 +176,12 @@ class Dispatcher:
 
     # --- the steps -------------------------------------------------------------------------------------------
 
+    def _warn_of_old_version(self, frame: bytearray, api: Api, version: int) -> None:
+        client_id = WireReader(frame, HEADER.size).nullable_string() or ""
+        broker = self._broker
+        watch = ClientWatch(broker.client_warnings, broker.image, client_id, self._software, self.client.host)
+        watch.sent_old_version(api.name.title().replace("_", ""), version, api.min_version)
+
     def _read_header(self, frame: bytearray, route: Route) -> tuple[RequestContext, int]:
         """The context for the handler, and the position of the request's body."""
         client_id, body = read_client_id(frame, route)
@@ -183,6 +198,7 @@ class Dispatcher:
             self._library,
             self._begun,
         )
+        context.software = self._software
         position = body.position
         if position <= _KNOWN_HEADER_BYTES_MAX:
             rest = bytes(frame[HEADER.size : position])
@@ -196,6 +212,7 @@ class Dispatcher:
         request = route.read(frame, position)[0]
         if route.api.key == API_VERSIONS_KEY:
             self._library = library_of(request, route.version)
+            self._software = software_of(request)
         return route.handle(request, context)
 
     def _deliver(

@@ -7,8 +7,10 @@ from typing import Final
 
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
 from ...cluster.process.monitoring.problem_metrics import problem_families
+from ...proto.client_warnings.catalog import IN_BROKERS
 from ...proto.identifiers import Offset, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
+from ..access.client_warnings import ClientWarnings
 from ..groups.coordinator import GroupCoordinator
 from ..log.folder.manager import LogManager
 from ..membership.lifecycle import BrokerLifecycle, BrokerState
@@ -42,6 +44,7 @@ class BrokerMetrics:
         fetch_sessions: Sized,
         connections: Callable[[], Mapping[str, int]],
         remote_offsets: RemoteOffsets,
+        client_warnings: ClientWarnings,
         per_partition: bool,
         security: Callable[[], Iterator[Family]],
     ) -> None:
@@ -56,6 +59,7 @@ class BrokerMetrics:
         self._fetch_sessions = fetch_sessions
         self._connections = connections
         self._remote_offsets = remote_offsets
+        self._client_warnings = client_warnings
         self._per_partition = per_partition
         self._security = security
 
@@ -84,6 +88,11 @@ class BrokerMetrics:
             "klamm_scrubbed_bytes_total",
             "Bytes of its logs that this broker has checked in the background.",
             self._log_manager.scrubber.checked_bytes,
+        )
+        yield counter(
+            "klamm_client_warnings_total",
+            "Mistakes of clients that this broker has noticed. `klamm doctor` names the clients.",
+            *(Sample(self._client_warnings.counts[kind], label("kind", kind)) for kind in IN_BROKERS),
         )
         yield gauge(
             "kafka_server_socket_server_metrics_connection_count",

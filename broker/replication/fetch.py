@@ -185,6 +185,8 @@ class Reader:
                 if partition.log.damage.any:
                     partition.log.damage.check_outcomes(records)
                 aborted = _aborted_in(partition.log, request.fetch_offset, records) if partition.log.aborted else ()
+            elif partition.log.aborted:
+                fetch.beside_aborted.append(request.topic)
         except KafkaStorageError as error:
             partition.suspend(error)
             partition.traffic.fetch_failed()

@@ -22,6 +22,7 @@ from ...proto.records.transaction_marker import MARKER_BYTES, TransactionMarker
 from .batches.batch_preparation import prepare
 from .batches.in_line_preparation import prepare_in_line
 from .batches.prepared_batch import PreparedBatch, UnpreparedBatch, needs_preparation
+from .batches.record_validation import DivisibleBatchError
 from .purgatory import FetchQueue, ProduceQueue
 from .rules.confirmations import Confirmations, Done
 from .rules.isr import IsrProposal
@@ -461,6 +462,7 @@ def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -
 
 def _check_size(header: RecordBatchHeader, config: TopicConfig) -> None:
     if header.size_bytes > config.max_message_bytes:
-        raise MessageSizeTooLargeError(
+        error = DivisibleBatchError if header.record_count > 1 else MessageSizeTooLargeError
+        raise error(
             f"the record batch has {header.size_bytes} bytes, but max.message.bytes is {config.max_message_bytes}"
         )

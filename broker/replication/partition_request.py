@@ -15,7 +15,7 @@ from ...cluster.confirmed_clock import clock_doubt
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
-from .batches.record_validation import InvalidRecordsError, InvalidTimestampsError
+from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
     from ..log.open_transactions import AbortedTransaction
@@ -55,6 +55,7 @@ class ProduceOutcome(NamedTuple):
     log_start_offset: Offset | None = None
     # The index and the error of each invalid record (KIP-467). Empty if the whole batch is invalid.
     record_errors: tuple[tuple[int, str], ...] = ()
+    is_divisible: bool = False  # the batch is too large, but has more than one record
 
 
 def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
@@ -64,7 +65,8 @@ def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
     if clock is not None and error.error_code is ErrorCode.INVALID_TIMESTAMP and (doubt := clock_doubt(clock)):
         message = f"{doubt} {message}"
         record_errors = tuple((index, f"{doubt} {reason}") for index, reason in record_errors[:1]) + record_errors[1:]
-    return ProduceOutcome(error.error_code, message, record_errors=record_errors)
+    is_divisible = isinstance(error, DivisibleBatchError)
+    return ProduceOutcome(error.error_code, message, record_errors=record_errors, is_divisible=is_divisible)
 
 
 class PartitionFetch(NamedTuple):
@@ -94,6 +96,8 @@ class Fetch:
     first: int = 0  # the index of the partition with which reading begins
     # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
     confirmed: set[tuple[str, int, LeaderEpoch]] = field(default_factory=set)
+    # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
+    beside_aborted: list[str] = field(default_factory=list)
 
 
 def end_of(records: Buffer) -> int:

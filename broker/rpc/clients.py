@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...cluster.image import MetadataImage
+from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.acls import normal_host
+from ...proto.client_warnings.libraries import SDK_SOFTWARE
+from ..access.client_warnings import ClientWarnings
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
 from ..membership.commands import AdminCommands
@@ -33,6 +36,7 @@ class ServedParts:
     transactions: TransactionCoordinator
     quotas: ClientQuotas
     logins: GrpcLogins | None = None  # None: clients need not log in
+    client_warnings: ClientWarnings = field(default_factory=lambda: ClientWarnings(SystemClock()))
 
     @property
     def image(self) -> Callable[[], MetadataImage]:
@@ -46,4 +50,5 @@ class ServedParts:
             identity = self.logins.client(context)
         client = ClientView(self, identity)
         client.called = client_id(context)
+        client.software = SDK_SOFTWARE
         return client

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -26,6 +27,7 @@ from ...proto.identifiers import (
     optional_topic_id,
 )
 from ...proto.transport.login_metadata import STREAM_ACCEPTED
+from ..access.client_warnings import ClientWarnings
 from ..access.partitions import ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
@@ -46,6 +48,7 @@ from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
+from .client_warnings import ClientWarningCalls
 from .clients import ServedParts
 from .damage import DamageCalls
 from .description import leader_hint
@@ -114,7 +117,14 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
 
 
 class BrokerService(
-    DamageCalls, DigestCalls, SecurityCalls, SetAsideCalls, GroupCalls, TransactionCalls, broker_pb2_grpc.BrokerServicer
+    ClientWarningCalls,
+    DamageCalls,
+    DigestCalls,
+    SecurityCalls,
+    SetAsideCalls,
+    GroupCalls,
+    TransactionCalls,
+    broker_pb2_grpc.BrokerServicer,
 ):
     """The gRPC service Broker. One instance serves all clients."""
 
@@ -129,11 +139,14 @@ class BrokerService(
         authorizer: Authorizer,
         quotas: ClientQuotas,
         logins: GrpcLogins | None = None,
+        client_warnings: ClientWarnings | None = None,
     ) -> None:
         super().__init__(commands)
         self._parts = ServedParts(
             commands, authorizer, groups, marker_writer, replica_manager, transactions, quotas, logins
         )
+        if client_warnings is not None:
+            self._parts = replace(self._parts, client_warnings=client_warnings)
         self._producer_ids = producer_ids
         self._descriptions = MetadataDescriptions()
         self._unread = ResponseBudget(UNREAD_FETCH_BYTES_MAX)
@@ -160,7 +173,7 @@ class BrokerService(
         admission = self._admit(client, context, request)
         if admission is not None:
             await admission
-        return self._produce_response(request, await self._start_produce(client.partitions, request))
+        return self._produce_response(client, request, await self._start_produce(client.partitions, request))
 
     async def ProduceStream(
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
@@ -172,7 +185,7 @@ class BrokerService(
             check=self._validate_request,
             admit=partial(self._admit, client, context),
             start=partial(self._start_produce, client.partitions),
-            response=self._produce_response,
+            response=partial(self._produce_response, client),
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
         )
         self._produce_streams[stream] = None
@@ -233,10 +246,12 @@ class BrokerService(
         return done
 
     def _produce_response(
-        self, request: broker_pb2.ProduceRequest, outcomes: Sequence[ProduceOutcome]
+        self, client: ClientView, request: broker_pb2.ProduceRequest, outcomes: Sequence[ProduceOutcome]
     ) -> broker_pb2.ProduceResponse:
         response = broker_pb2.ProduceResponse(request_id=request.request_id)
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
+            if outcome.error:
+                client.watch.produced(partition.topic, outcome)
             response.partitions.add(
                 topic=partition.topic,
                 partition=partition.partition,

@@ -56,7 +56,8 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
     async def InitProducerId(
         self, request: broker_pb2.InitProducerIdRequest, context: Context
     ) -> broker_pb2.InitProducerIdResponse:
-        transactions = self._parts.seen_by(context).transactions
+        client = self._parts.seen_by(context)
+        transactions = client.transactions
         if request.transactional_id:
             return _init_response(await transactions.init_producer_id(_init_request(request, context)))
         refusal = transactions.idempotence_error()
@@ -66,6 +67,8 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             producer_id, producer_epoch = await self._producer_ids.init(request.producer_id, request.producer_epoch)
         except KafkaError as error:
             return broker_pb2.InitProducerIdResponse(error_code=error.error_code, error_message=str(error))
+        if producer_id != request.producer_id:
+            client.watch.got_producer_id()
         return broker_pb2.InitProducerIdResponse(producer_id=producer_id, producer_epoch=producer_epoch)
 
     async def EndTransaction(

@@ -1,5 +1,6 @@
 """The admin client: topics and brokers, groups, transactions, and users with their rights."""
 
+from .client_warnings import ClientWarningInfo, ClientWarningList
 from .cluster import Admin, AsyncAdmin
 
-__all__ = ["Admin", "AsyncAdmin"]
+__all__ = ["Admin", "AsyncAdmin", "ClientWarningInfo", "ClientWarningList"]

@@ -46,6 +46,7 @@ from ..structs import (
     TopicInfo,
     UpgradeType,
 )
+from .client_warnings import AsyncClientWarningAdmin
 from .groups import AsyncGroupAdmin
 from .security import AsyncSecurityAdmin
 from .set_aside import AsyncSetAsideAdmin
@@ -62,7 +63,9 @@ gives up.
 """
 
 
-class AsyncAdmin(AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin, AsyncSetAsideAdmin):
+class AsyncAdmin(
+    AsyncGroupAdmin, AsyncTransactionAdmin, AsyncSecurityAdmin, AsyncSetAsideAdmin, AsyncClientWarningAdmin
+):
     """The admin client for asyncio. It is bound to the event loop that first uses it."""
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
@@ -492,6 +495,7 @@ class Admin:
     describe_client_quotas = _blocking(AsyncAdmin.describe_client_quotas)
     alter_client_quotas = _blocking(AsyncAdmin.alter_client_quotas)
 
+    list_client_warnings = _blocking(AsyncAdmin.list_client_warnings)
     list_set_aside = _blocking(AsyncAdmin.list_set_aside)
     read_set_aside = _blocking(AsyncAdmin.read_set_aside)
     drop_set_aside = _blocking(AsyncAdmin.drop_set_aside)

@@ -30,3 +30,11 @@ def partition_list(names: Sequence[str]) -> str:
     if len(names) <= _NAMES_MAX:
         return ", ".join(names)
     return f"{', '.join(names[: _NAMES_MAX - 1])} and {len(names) - _NAMES_MAX + 1} more partitions"
+
+
+def time_ago(age_ms: float) -> str:
+    """Returns "5 s ago", "12 min ago" or "3 h ago"."""
+    seconds = max(0, int(age_ms / 1000))
+    if seconds < 120:
+        return f"{seconds} s ago"
+    return f"{seconds // 60} min ago" if seconds < 7200 else f"{seconds // 3600} h ago"

@@ -28,6 +28,9 @@ class BoundedLog:
     def info(self, message: str, *arguments: object) -> None:
         self._log(logging.INFO, message, arguments)
 
+    def warning(self, message: str, *arguments: object) -> None:
+        self._log(logging.WARNING, message, arguments)
+
     def exception(self, message: str, *arguments: object) -> None:
         """With the traceback of the exception that is being handled."""
         self._log(logging.ERROR, message, arguments, exc_info=True)

@@ -23,6 +23,7 @@ COMMANDS: Final = (
     LazyCommand("down", "up:down", "Stop the cluster."),
     LazyCommand("status", "status:status", "Show the state of controllers, brokers and topics."),
     LazyCommand("verify", "verify:verify", "Check all records, and compare the replicas."),
+    LazyCommand("doctor", "doctor:doctor", "Show the mistakes of clients that the brokers have noticed."),
     LazyCommand("console", "console:console", "Show the cluster live in a browser."),
     LazyCommand("clean", "up:clean", "Delete the cluster in this folder with all its data."),
     LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),

@@ -18,7 +18,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ...proto.errors import KafkaError, NodeNotReadyError, UnknownTopicOrPartitionError
-from .pages import access, brokers, groups, learn, live, messages, topics
+from .pages import access, brokers, clients, groups, learn, live, messages, topics
 from .site import REFUSALS, STATIC, render, visit_of
 from .visitors import COOKIE, Visit, Visitors
 
@@ -33,7 +33,7 @@ HEADERS: Final = {
     "Cache-Control": "no-store",
 }
 _OPEN_TO_ALL: Final = ("/static/", "/login")
-_ABOUT_CLUSTER: Final = ("/topics", "/groups", "/brokers", "/access")
+_ABOUT_CLUSTER: Final = ("/topics", "/groups", "/clients", "/brokers", "/access")
 
 
 def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
@@ -59,7 +59,11 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
             Mount("/static", StaticFiles(directory=STATIC)),
             Route("/login", log_in, methods=["GET", "POST"]),
             Route("/logout", log_out, methods=["POST"]),
-            *(route for part in (live, topics, messages, groups, brokers, access, learn) for route in part.ROUTES),
+            *(
+                route
+                for part in (live, topics, messages, groups, clients, brokers, access, learn)
+                for route in part.ROUTES
+            ),
         ],
         middleware=[
             Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts), www_redirect=False),

@@ -33,6 +33,7 @@ SECTIONS: Final = (
     ("/", "Live"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
+    ("/clients", "Clients"),
     ("/brokers", "Brokers"),
     ("/access", "Access"),
     ("/learn", "Learn"),

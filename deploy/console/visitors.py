@@ -45,7 +45,7 @@ class Desk:
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
         """`settings` are those of the client."""
         self.contents: Final = contents
-        self.settings: Final = {"request_timeout_ms": REQUEST_MS_MAX, **settings}
+        self.settings: Final = {"client_id": "klamm-console", "request_timeout_ms": REQUEST_MS_MAX, **settings}
         self.nodes: Final = nodes
         self._admin: AsyncAdmin | None = None
         self.watcher: Final = Watcher(self.admin, nodes)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal
 
-KIT_CLIENT_PREFIX: Final = "klamm-testing"
-"""The client ids of the kit's own clients begin with this. Faults never hit them, and they are not recorded."""
+from ..client_warnings.libraries import KIT_CLIENT_PREFIX as KIT_CLIENT_PREFIX
 
 Outcome = Literal["pending", "answered", "unanswered", "request_lost", "response_lost"]
 """`unanswered`: the request wants no response (acks=0), or its connection closed before the response was ready."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 from harness.fake_clock import FakeClock
@@ -58,6 +59,7 @@ def grpc_service(
     """Without an `authorization` everybody may do everything; with one, the rules of `image` count."""
     authorizer = Authorizer(authorization or Authorization(), image, FakeClock())
     quotas = ClientQuotas(image or MetadataImage.empty, FakeClock())
+    commands = commands or SimpleNamespace(image=image or MetadataImage.empty)
     return BrokerService(
         commands, replica_manager, producer_ids, groups, transactions, marker_writer, authorizer, quotas
     )

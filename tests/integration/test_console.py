@@ -93,7 +93,7 @@ async def post(client: httpx.AsyncClient, page: str, address: str, **fields: str
 def test_every_page_answers(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         pages = ("/", "/topics", "/topics/orders", "/topics/orders/messages", "/groups", "/groups/billing", "/brokers")
-        for page in (*pages, "/brokers/1", "/access", "/learn"):
+        for page in (*pages, "/brokers/1", "/clients", "/access", "/learn"):
             response = await client.get(page)
             assert response.status_code == 200, response.text
             assert "default-src 'none'" in response.headers["Content-Security-Policy"]

@@ -57,7 +57,9 @@ async def _without_transactions(context: RequestContext) -> ProducerResult:
     if refusal:
         return ProducerResult(refusal)
     try:
-        return ProducerResult(ErrorCode.NONE, await context.broker.producer_ids.next_id(), ProducerEpoch(0))
+        producer_id = await context.broker.producer_ids.next_id()
     except KafkaError as error:
         # Kafka's clients retry after this error, and may give up after others.
         return ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if error.retriable else error.error_code)
+    context.watch.got_producer_id()
+    return ProducerResult(ErrorCode.NONE, producer_id, ProducerEpoch(0))

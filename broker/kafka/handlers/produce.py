@@ -287,10 +287,23 @@ def _respond_to_one(
 def _response(
     context: RequestContext, request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]
 ) -> Parts | None:
+    for outcome in outcomes:
+        if outcome.error:
+            _watch_errors(context, request, names, outcomes)
+            break
     if request.acks == 0:
         _raise_first_error(request, names, outcomes)
         return None
     return write_response(context, request, names, outcomes)
+
+
+def _watch_errors(
+    context: RequestContext, request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]
+) -> None:
+    watch, rest = context.watch, iter(outcomes)
+    for topic, name in zip(request.topics, names, strict=True):
+        for _ in topic.partitions:
+            watch.produced(name, next(rest))
 
 
 def _raise_first_error(request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]) -> None:

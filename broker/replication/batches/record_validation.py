@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ....cluster.topic_config import TopicConfig
-from ....proto.errors import InvalidRecordError, InvalidTimestampError
+from ....proto.errors import InvalidRecordError, InvalidTimestampError, MessageSizeTooLargeError
 from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ....proto.records.check import RecordCheck
 from ....proto.records.scan import scan_records, timestamp_delta_at
@@ -32,6 +32,10 @@ class InvalidRecordsError(InvalidRecordError):
     def __init__(self, message: str, record_errors: RecordErrors) -> None:
         super().__init__(message)
         self.record_errors = record_errors
+
+
+class DivisibleBatchError(MessageSizeTooLargeError):
+    """A batch of several records is too large. The producer could send it in parts."""
 
 
 class InvalidTimestampsError(InvalidTimestampError):

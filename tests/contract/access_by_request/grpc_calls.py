@@ -298,6 +298,7 @@ GRPC_CALLS: Final = (
         rights=(ALTER_CLUSTER, DELETE_TOPIC),
         request=lambda r: messages.DropSetAsideRequest(reference=messages.SetAsideReference(topic=r.name)),
     ),
+    Row(api="ListClientWarnings", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListClientWarningsRequest()),
     Row(api="GiveUpDamaged", rights=(DELETE_TOPIC,), request=lambda r: messages.GiveUpDamagedRequest(topic=r.name)),
     Row(
         api="DescribeAcls",

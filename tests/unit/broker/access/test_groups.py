@@ -8,6 +8,8 @@ from typing import Any
 from harness import classic_groups
 from harness.fake_clock import FakeClock
 from klamm.broker.access.client import Client
+from klamm.broker.access.client_warnings import ClientWarnings
+from klamm.broker.access.client_watch import ClientWatch
 from klamm.broker.access.groups import ClientGroups
 from klamm.broker.groups.group_request import (
     JoinResult,
@@ -47,7 +49,8 @@ class World:
         self.response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         coordinator: Any = self
         authorizer = Authorizer(Authorization(True), lambda: self.image, FakeClock())
-        self.groups = ClientGroups(coordinator, Client(ANN, authorizer), lambda: self.image)
+        watch = ClientWatch(ClientWarnings(FakeClock()), lambda: self.image, "", "", "")
+        self.groups = ClientGroups(coordinator, Client(ANN, authorizer), lambda: self.image, watch)
 
     def change(self, entry: AccessControlEntry, *, removed: bool = False) -> None:
         record = access_control_record(entry, removed=removed)

@@ -48,7 +48,7 @@ def test_pages_do_not_wait_for_a_cluster_that_is_gone() -> None:
         transport = httpx.ASGITransport(make_app(visitors, ["console"]))
         async with httpx.AsyncClient(transport=transport, base_url="http://console", follow_redirects=True) as client:
             await client.get(f"/?token={visitors.token}")
-            for page in ("/topics", "/topics/orders/messages", "/groups/billing", "/brokers", "/access"):
+            for page in ("/topics", "/topics/orders/messages", "/groups/billing", "/clients", "/brokers", "/access"):
                 response = await client.get(page)
                 assert response.status_code == 502 and "The cluster does not answer: no broker" in response.text
             watcher = visitors._own.watcher

@@ -1,0 +1,116 @@
+"""Looks for the mistakes of one client that a broker can see at no cost to produces and fetches.
+
+It is called for errors, for the creation of topics and producers, for commits, and for a sample of the requests without
+acks=all. Mistakes that show only in a sequence of requests to several brokers are left to the test kit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from ...cluster.image import MetadataImage
+from ...proto.client_warnings.catalog import RECORD_ERRORS, WarningKind
+from ...proto.client_warnings.libraries import KIT_CLIENT_PREFIX, Library, recognize, without_serial_number
+from ...proto.client_warnings.typos import meant_topic
+from ...proto.command_pb2 import CreatableTopic, CreatedTopic
+from ...proto.errors import ErrorCode
+from .client_warnings import NAME_LENGTH_MAX, ClientWarnings
+
+if TYPE_CHECKING:
+    from ..groups.group_request import OffsetCommitRequest
+    from ..replication.partition_request import ProduceOutcome
+
+PRODUCERS_PER_MINUTE_MAX: Final = 100
+"""Of one client id on one host."""
+SINGLE_COMMITS_MAX: Final = 100
+_SINGLE_COMMITS_MS: Final = 10_000
+"""A consumer that commits each record less often than this allows does no harm."""
+_BROKERS_MIN: Final = 3
+_NEW_NAMES_MAX: Final = 2
+_COMPARED_TOPICS_MAX: Final = 2000
+"""Together they bound the time of one search for typing errors to a few milliseconds."""
+_SPLITTING: Final = (Library.JAVA, Library.SDK)
+"""These libraries divide a batch that is too large, and send its parts."""
+_VIEWERS: Final = frozenset({"klamm-console", "klamm-consume"})
+"""They show what is in a log, and process nothing."""
+
+
+class ClientWatch:
+    """Cheap to make. What must be remembered between requests is in `ClientWarnings`."""
+
+    __slots__ = ("_client_id", "_host", "_image", "_library", "_warnings")
+
+    def __init__(
+        self, warnings: ClientWarnings, image: Callable[[], MetadataImage], client_id: str, library: str, host: str
+    ) -> None:
+        self._warnings = warnings
+        self._image = image
+        self._client_id = client_id[:NAME_LENGTH_MAX]
+        self._library = library
+        self._host = host
+
+    def _warn(self, kind: WarningKind, **facts: Any) -> None:
+        if not self._client_id.startswith(KIT_CLIENT_PREFIX):
+            self._warnings.add(kind, self._client_id, self._library, self._host, facts)
+
+    def sent_old_version(self, api: str, version: int, oldest: int) -> None:
+        self._warn(WarningKind.OLD_CLIENT, api=api, version=version, oldest=oldest)
+
+    # --- producers -------------------------------------------------------------------------------------------
+
+    def produced(self, topic: str, outcome: ProduceOutcome) -> None:
+        """Needs to be called only for batches with an error."""
+        if outcome.error not in RECORD_ERRORS:
+            return
+        if not (outcome.is_divisible and recognize(self._library, self._client_id) in _SPLITTING):
+            self._warn(WarningKind.REFUSED_RECORDS, topic=topic[:NAME_LENGTH_MAX], error=outcome.error.name)
+
+    def wrote_without_all_acks(self, topic: str, acks: int) -> None:
+        found = self._image().topics.get(topic)
+        if acks in (0, 1) and found is not None and len(found.partitions[0].replicas) > 1:
+            self._warn(WarningKind.WEAK_ACKS, topic=topic, acks=acks)
+
+    def got_producer_id(self) -> None:
+        """Call it for a new idempotent producer without transactions."""
+        key = WarningKind.PRODUCER_PER_RECORD, without_serial_number(self._client_id), self._host
+        if self._warnings.completes_series(key, PRODUCERS_PER_MINUTE_MAX, 60_000):
+            self._warn(WarningKind.PRODUCER_PER_RECORD, count=PRODUCERS_PER_MINUTE_MAX)
+
+    # --- consumers -------------------------------------------------------------------------------------------
+
+    def read_uncommitted(self, topic: str) -> None:
+        """Call it if the client got records of a partition that has aborted transactions."""
+        if self._client_id not in _VIEWERS:
+            self._warn(WarningKind.ABORTED_RECORDS_READ, topic=topic)
+
+    def committed(self, request: OffsetCommitRequest, errors: Sequence[ErrorCode]) -> None:
+        if not errors or any(errors):
+            return
+        first, group = request.offsets[0], request.group_id[:NAME_LENGTH_MAX]
+        series = hash((self._client_id, self._host, group, request.member_id))
+        # Libraries commit either the partition of the record, or all that they have.
+        partitions = series, first.topic, first.partition, len(request.offsets)
+        advance = self._warnings.advance_of(partitions, sum([each.offset for each in request.offsets]))
+        if advance != 1:
+            self._warnings.end_series(series)
+        elif self._warnings.completes_series(series, SINGLE_COMMITS_MAX, _SINGLE_COMMITS_MS):
+            self._warn(WarningKind.COMMIT_PER_RECORD, group=group, count=SINGLE_COMMITS_MAX)
+
+    # --- topics ----------------------------------------------------------------------------------------------
+
+    def creates_by_use(self, names: Iterable[str]) -> None:
+        """Call it before missing topics are created because the client has asked for them."""
+        for name in islice(names, _NEW_NAMES_MAX):
+            meant = meant_topic(name, islice(self._image().topics, _COMPARED_TOPICS_MAX))
+            if meant is not None:
+                self._warn(WarningKind.MISTYPED_TOPIC, topic=name, other_topic=meant)
+
+    def created(self, asked: Iterable[CreatableTopic], created: Iterable[CreatedTopic]) -> None:
+        single = {topic.name for topic in asked if topic.replication_factor == 1}
+        name = next((topic.name for topic in created if topic.name in single and not topic.error_code), None)
+        if name is not None:
+            brokers = self._image().node_count
+            if brokers >= _BROKERS_MIN:
+                self._warn(WarningKind.SINGLE_REPLICA, topic=name, brokers=brokers)

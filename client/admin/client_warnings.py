@@ -1,0 +1,99 @@
+"""The method of Admin and AsyncAdmin for warnings about clients. Apache Kafka has none like it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from ...proto import broker_pb2 as pb
+from ...proto.client_warnings.catalog import ClientWarning
+from ...proto.errors import ClusterAuthorizationFailedError, KafkaError
+from ..network.cluster_client import ClusterClient
+
+_CALL_TIMEOUT_MS: Final = 3000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientWarningInfo(ClientWarning):
+    """One kind of mistake of one client id, on all brokers. The message and the host are those of the last time."""
+
+    host: str
+    count: int
+    """How often the brokers have noticed it. For some kinds, they look only at a sample of the requests."""
+    first_time_ms: int
+    last_time_ms: int
+    brokers: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ClientWarningList:
+    """The warnings, the most recent first, and the brokers whose warnings are missing."""
+
+    warnings: tuple[ClientWarningInfo, ...]
+    unanswered: Mapping[int, str]
+    """Why a broker that the cluster takes for alive has not answered, by its id."""
+
+
+class AsyncClientWarningAdmin:
+    """A part of `AsyncAdmin`."""
+
+    def _client(self) -> ClusterClient:
+        raise NotImplementedError
+
+    async def list_client_warnings(self) -> ClientWarningList:
+        """Returns the mistakes of clients that the running brokers have noticed in the last 24 hours.
+
+        Warnings that name a topic or group which this user may not describe are left out.
+
+        :raises ClusterAuthorizationFailedError: the user may not describe the cluster
+        """
+        cluster = self._client()
+        await cluster.refresh()
+        broker_ids = sorted(cluster.cache.brokers)
+        responses = await asyncio.gather(*(_ask(cluster, broker_id) for broker_id in broker_ids))
+        return joined(dict(zip(broker_ids, responses, strict=True)))
+
+
+async def _ask(cluster: ClusterClient, broker_id: int) -> pb.ListClientWarningsResponse | KafkaError:
+    """Unlike for other lists, the responses of the other brokers are of use without this one."""
+    try:
+        response: pb.ListClientWarningsResponse = await cluster.call_broker(
+            broker_id, "ListClientWarnings", pb.ListClientWarningsRequest(), _CALL_TIMEOUT_MS
+        )
+    except ClusterAuthorizationFailedError:
+        raise
+    except KafkaError as error:
+        return error
+    return response
+
+
+def joined(responses: Mapping[int, pb.ListClientWarningsResponse | KafkaError]) -> ClientWarningList:
+    """Makes one warning of those that several brokers have given for the same kind and client id."""
+    alike: dict[tuple[str, str], dict[int, pb.ClientWarningDescription]] = {}
+    for broker_id, response in responses.items():
+        for warning in () if isinstance(response, KafkaError) else response.warnings:
+            alike.setdefault((warning.kind, warning.client_id), {})[broker_id] = warning
+    return ClientWarningList(
+        tuple(sorted(map(_info, alike.values()), key=lambda warning: -warning.last_time_ms)),
+        {broker_id: str(error) for broker_id, error in responses.items() if isinstance(error, KafkaError)},
+    )
+
+
+def _info(by_broker: Mapping[int, pb.ClientWarningDescription]) -> ClientWarningInfo:
+    last = max(by_broker.values(), key=lambda each: each.last_time_ms)
+    return ClientWarningInfo(
+        kind=last.kind,
+        client=last.client_id,
+        library=last.library,
+        message=last.message,
+        remedy=last.remedy,
+        topic=last.topic or None,
+        group=last.group_id or None,
+        host=last.host,
+        count=sum(each.count for each in by_broker.values()),
+        first_time_ms=min(each.first_time_ms for each in by_broker.values()),
+        last_time_ms=last.last_time_ms,
+        brokers=tuple(by_broker),
+    )

@@ -1,0 +1,39 @@
+"""Tells a typing error in the name of a topic from a name that differs on purpose. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+_WORD_LENGTH_MIN: Final = 5
+"""Shorter words often differ in one letter on purpose: "events-eu" and "events-es"."""
+_SEPARATOR: Final = re.compile(r"[-._]")
+
+
+def meant_topic(name: str, topics: Iterable[str]) -> str | None:
+    """The first of the topics from which the name differs by a typing error, or None."""
+    return next((topic for topic in topics if abs(len(topic) - len(name)) <= 1 and _is_typo(name, topic)), None)
+
+
+def _is_typo(name: str, topic: str) -> bool:
+    words, others = _SEPARATOR.split(name.lower()), _SEPARATOR.split(topic.lower())
+    if len(words) != len(others):
+        return False
+    differing = [(word, other) for word, other in zip(words, others, strict=True) if word != other]
+    if not differing:
+        return name != topic  # only in case or in separators
+    return len(differing) == 1 and _is_one_slip(*differing[0])
+
+
+def _is_one_slip(word: str, other: str) -> bool:
+    """True for one letter that is missing, wrong, or swapped with the next."""
+    shorter, longer = sorted((word, other), key=len)
+    if len(longer) < _WORD_LENGTH_MIN or not (word.isalpha() and other.isalpha()):
+        return False
+    same = next((at for at, letter in enumerate(shorter) if letter != longer[at]), len(shorter))
+    shorter, longer = shorter[same:], longer[same:]
+    if len(shorter) != len(longer):
+        return shorter == longer[1:] and (bool(shorter) or longer == "s")  # but "topic" and "topicB" are two topics
+    is_swap = shorter[:2] == longer[1::-1] and shorter[2:] == longer[2:]
+    return len(shorter) > 1 and (is_swap or shorter[1:] == longer[1:])

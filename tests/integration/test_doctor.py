@@ -1,0 +1,117 @@
+"""Warnings about clients in an ordinary cluster: the log, the metric, `klamm doctor` and the console."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import struct
+import urllib.request
+from collections.abc import Iterator
+
+import confluent_kafka
+import httpx
+import pytest
+from harness.klamm_command import run_klamm
+from harness.raw_client import node_log
+from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
+from klamm.deploy.console.app import make_app
+from klamm.deploy.console.visitors import Visitors
+from klamm.deploy.local import LocalCluster
+from klamm.proto.errors import MessageSizeTooLargeError
+
+pytestmark = pytest.mark.integration
+
+HOSTILE = "<b>old</b>\x1b[2J"
+EXPECTED = {
+    ("single_replica", "setup"),
+    ("weak_acks", "hasty"),
+    ("refused_records", "hasty"),
+    ("mistyped_topic", "hasty"),
+    ("refused_records", "large"),
+    ("aborted_records_read", "reader"),
+    ("commit_per_record", "reader"),
+    ("old_client", HOSTILE),
+}
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    with LocalCluster(brokers=3, controllers=1, combined=True) as cluster:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers, client_id="setup") as admin:
+            settings = {"cleanup.policy": "compact", "max.message.bytes": "2000"}
+            admin.create_topics([NewTopic("orders", 1, 3, topic_configs=settings), NewTopic("lonely", 1, 1)])
+        misuse_the_sdk(cluster.bootstrap_servers)
+        producer = confluent_kafka.Producer(
+            {"bootstrap.servers": cluster.kafka_bootstrap_servers, "client.id": "hasty", "acks": 1}
+        )
+        producer.produce("orders", b"no key")
+        assert producer.flush(30) == 0
+        producer.list_topics("ordres", timeout=30)
+        for _ in range(3):
+            send_old_fetch(cluster)
+        yield cluster
+
+
+def misuse_the_sdk(servers: str) -> None:
+    with Producer(bootstrap_servers=servers, client_id="correct", transactional_id="t", linger_ms=1000) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        for _ in range(4):  # too large together: the producer divides the batch
+            producer.send("orders", bytes(900), key=b"k")
+        producer.flush()
+        producer.abort_transaction()
+    with Producer(bootstrap_servers=servers, client_id="large") as producer, pytest.raises(MessageSizeTooLargeError):
+        producer.send("orders", bytes(3000), key=b"k").get(30)
+    orders = TopicPartition("orders", 0)
+    with Consumer(bootstrap_servers=servers, client_id="reader", group_id="g", enable_auto_commit=False) as consumer:
+        consumer.assign([orders])
+        consumer.seek(orders, 0)
+        next(iter(consumer))
+        for offset in range(101):
+            consumer.seek(orders, offset)
+            consumer.commit()
+
+
+def send_old_fetch(cluster: LocalCluster) -> None:
+    host, _, port = cluster.kafka_bootstrap_servers.split(",")[0].rpartition(":")
+    request = struct.pack(">hhih", 1, 0, 1, len(HOSTILE)) + HOSTILE.encode()
+    with socket.create_connection((host, int(port)), timeout=30) as connection:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        assert connection.recv(1) == b""
+
+
+def test_the_doctor_names_each_client_and_its_remedy(cluster: LocalCluster) -> None:
+    doctor = ("doctor", "--bootstrap-servers", cluster.bootstrap_servers)
+    found = run_klamm(*doctor, "--json")
+    warnings = {(each["kind"], each["client"]): each for each in json.loads(found.stdout)["warnings"]}
+    assert found.returncode == 1 and set(warnings) == EXPECTED
+    assert warnings["old_client", HOSTILE]["count"] == 3
+    assert warnings["weak_acks", "hasty"]["library"].startswith("confluent-kafka-python")
+    text = run_klamm(*doctor).stdout
+    assert "Set acks=all." in text and "It may have meant 'orders'" in text and "\x1b" not in text
+    calm = run_klamm(*doctor, "--client", "setup", "--allow", "single_replica")
+    assert (calm.returncode, calm.stdout) == (0, "There are no warnings about clients.\n")
+    wrong = run_klamm(*doctor, "--allow", "acks")
+    assert wrong.returncode == 2 and "weak_acks" in wrong.stderr
+
+
+def test_an_old_client_is_logged_once_with_its_id_and_counted_each_time(cluster: LocalCluster) -> None:
+    (line,) = (line for line in node_log(cluster, 1).splitlines() if "Fetch" in line or "fetch version" in line)
+    assert "client_warning kind=old_client client_id='<b>old</b>" in line
+    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=30) as response:
+        assert 'klamm_client_warnings_total{kind="old_client"} 3' in response.read().decode()
+
+
+def test_the_console_shows_them(cluster: LocalCluster) -> None:
+    async def page() -> str:
+        visitors = Visitors({"bootstrap_servers": cluster.bootstrap_servers}, None, with_login=False)
+        transport = httpx.ASGITransport(make_app(visitors, ["console"]))
+        async with httpx.AsyncClient(transport=transport, base_url="http://console", follow_redirects=True) as client:
+            try:
+                return (await client.get(f"/clients?token={visitors.token}")).text
+            finally:
+                await visitors.close()
+
+    text = asyncio.run(page())
+    assert all(kind in text for kind, _ in EXPECTED) and "&lt;b&gt;old" in text and "<b>old" not in text
