@@ -126,7 +126,7 @@ class UpgradeType(IntEnum):
     UNSAFE_DOWNGRADE = 3
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, init=False)
 class ConfigResource:
     """A topic or broker whose configuration is read or changed. A value of None in `configs` resets a key to its
     default.
@@ -137,6 +137,18 @@ class ConfigResource:
     resource_type: ConfigResourceType
     name: str
     configs: Mapping[str, str | None] = field(default_factory=dict, hash=False, compare=False)
+
+    def __init__(
+        self, resource_type: ConfigResourceType | str, name: str, configs: Mapping[str, str | None] | None = None
+    ) -> None:
+        """As in kafka-python, the type can be given by its name, "TOPIC" or "BROKER". :raises ValueError: no such"""
+        if isinstance(resource_type, str):
+            if resource_type.upper() not in ConfigResourceType.__members__:
+                raise ValueError(f'resource_type must be "TOPIC" or "BROKER", not {resource_type!r}')
+            resource_type = ConfigResourceType[resource_type.upper()]
+        object.__setattr__(self, "resource_type", resource_type)
+        object.__setattr__(self, "name", name)
+        object.__setattr__(self, "configs", {} if configs is None else configs)
 
 
 class ConfigEntry(NamedTuple):

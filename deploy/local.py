@@ -15,19 +15,19 @@ import contextlib
 import os
 import subprocess
 import tempfile
-import time
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
+from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
 from ..proto.transport.node_network import TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
-from .machine.errors import ClusterStateError, WaitTimeoutError, check_operating_system
+from .machine.errors import ClusterStateError, check_operating_system
 from .machine.launcher import LAUNCHER
 from .machine.layout import (
     CONTROLLER,
@@ -43,11 +43,13 @@ from .machine.local_status import local_status, node_statuses
 from .machine.node_process import LOG_DIR_LOST, Command, NodeProcess, ProcessState, dismiss_reaper, node_command
 from .machine.node_sockets import remove_sockets
 from .machine.node_warnings import log_sizes, warnings_since
-from .machine.polling import poll
+from .machine.polling import monotonic
 from .machine.ports import PortReservation
 from .machine.quorum_formation import load_or_draw_quorum_id
-from .machine.readiness import await_cluster, await_unfenced
-from .machine.security_files import APP
+from .machine.readiness import await_cluster, await_metadata, await_unfenced
+from .machine.security_files import ADMIN, APP
+from .machine.settings import sort_settings
+from .machine.waiting import WAIT_SECONDS_MAX, Condition, wait_until
 
 if TYPE_CHECKING:
     from ..proto.broker_pb2 import PartitionDescription
@@ -55,7 +57,6 @@ if TYPE_CHECKING:
 
 START_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 30.0
-WAIT_SECONDS_MAX: Final = 30.0
 
 T = TypeVar("T")
 
@@ -72,8 +73,9 @@ class LocalCluster:
         controllers: int = 3,
         *,
         data_folder: str | Path | None = None,
-        broker_config: Mapping[str, str] | None = None,
-        controller_config: Mapping[str, str] | None = None,
+        settings: Mapping[str, object] | None = None,
+        broker_config: Mapping[str, object] | None = None,
+        controller_config: Mapping[str, object] | None = None,
         racks: Sequence[str] = (),
         combined: bool = False,
         over_tcp: bool = False,
@@ -83,9 +85,12 @@ class LocalCluster:
     ) -> None:
         """`data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
 
-        `broker_config` and `controller_config` are additional settings for the nodes. The brokers are assigned to the
-        `racks` in turn. With `combined`, a broker and a controller with the same number are one process, as in Kafka's
-        combined mode. This needs less memory and starts faster, but killing one also kills the other.
+        `settings` are any of docs/configuration.md; each goes to the nodes that need it. In `broker_config` and
+        `controller_config`, one that both roles have goes to that role only.
+
+        The brokers are assigned to the `racks` in turn. With `combined`, a broker and a controller with the same number
+        are one process, as in Kafka's combined mode. This needs less memory and starts faster, but killing one also
+        kills the other.
 
         Nodes talk to each other through sockets that only their user can reach. With `over_tcp` they do so at their
         ports, as nodes on several machines do: anybody on this machine can then pose as a node.
@@ -100,7 +105,9 @@ class LocalCluster:
             )
         if secure and over_tcp:
             raise ValueError("a secure cluster cannot have over_tcp=True, because its nodes have no certificates")
-        check_broker_config(broker_config)
+        self._settings = sort_settings(settings, broker_config, controller_config)
+        self._lacks_settings = bool(self._settings.cluster)
+        check_broker_config(self._settings.brokers)
         if data_folder is not None:
             check_new_folder(Path(data_folder))
         self._has_usual_command = command is node_command
@@ -118,8 +125,8 @@ class LocalCluster:
             broker_ports=ports[controllers : controllers + brokers],
             kafka_ports=ports[controllers + brokers : controllers + 2 * brokers],
             http_ports=ports[controllers + 2 * brokers :],
-            broker_config=broker_config,
-            controller_config=controller_config,
+            broker_config=self._settings.brokers,
+            controller_config=self._settings.controllers,
             quorum_id=quorum_id,
             racks=racks,
             combined=combined,
@@ -139,6 +146,10 @@ class LocalCluster:
         self._users = ClusterUsers(self._layout, lambda: self.observer)
         self._closed = False
         self._log_sizes: dict[Path, int] = {}
+
+    def __repr__(self) -> str:
+        size = f"brokers={len(self._layout.brokers)}, controllers={len(self._layout.controllers)}"
+        return f"<LocalCluster {size}, Kafka at {self.kafka_bootstrap_servers}, gRPC at {self.bootstrap_servers}>"
 
     def __enter__(self) -> Self:
         self._log_sizes = log_sizes(self._layout.nodes)
@@ -189,6 +200,16 @@ class LocalCluster:
         return self._layout.controller_addresses
 
     @property
+    def cluster_settings(self) -> Mapping[str, str]:
+        """Those of the given settings that are set in the running cluster, and not in the files of nodes."""
+        return self._settings.cluster
+
+    @property
+    def is_closed(self) -> bool:
+        """True after `close`, and after a start that failed."""
+        return self._closed
+
+    @property
     def observer(self) -> ClusterObserver:
         """Asks the nodes about their state, over gRPC."""
         if self._observer is None:
@@ -220,12 +241,22 @@ class LocalCluster:
             started = self._processes.spawn(down)
             observer = self.observer
             self._processes.await_ready(started, timeout_s=timeout_s)
-            if wait:
-                await_cluster(self._layout, observer, deadline=time.monotonic() + timeout_s)
+            if wait or self._lacks_settings:
+                await_cluster(self._layout, observer, deadline=monotonic() + timeout_s)
+            if self._lacks_settings:
+                self._apply_cluster_settings()
         except BaseException:
             self.close()
             raise
         return self
+
+    def _apply_cluster_settings(self) -> None:
+        from ..client import Admin, ConfigResource, ConfigResourceType
+
+        with Admin(**self.client_settings("klamm", ADMIN), client_id=KIT_CLIENT_PREFIX) as admin:
+            admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", self._settings.cluster)])
+        await_metadata(self.observer, deadline=monotonic() + WAIT_SECONDS_MAX)
+        self._lacks_settings = False
 
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX) -> None:
         """Shuts down the brokers one by one, and then the controllers. The data is kept, and `start` starts the cluster
@@ -308,7 +339,7 @@ class LocalCluster:
             self._processes.spawn([spec], [LOG_DIR_LOST] if log_dir_lost else ()), timeout_s=timeout_s
         )
         if wait and spec.role != CONTROLLER:
-            await_unfenced(spec, self.observer, deadline=time.monotonic() + timeout_s)
+            await_unfenced(spec, self.observer, deadline=monotonic() + timeout_s)
 
     def restart(self, node: int | str, *, timeout_s: float = START_SECONDS_MAX) -> None:
         """Shuts down a node if it is running, and starts it again."""
@@ -318,8 +349,11 @@ class LocalCluster:
 
     def is_running(self, node: int | str | NodeSpec) -> bool:
         """True if the process of the node is running, and neither paused nor cut off."""
-        spec = node if isinstance(node, NodeSpec) else self._layout.node(node)
-        return self._processes.state(spec) is ProcessState.RUNNING
+        return self.state_of(node) is ProcessState.RUNNING
+
+    def state_of(self, node: int | str | NodeSpec) -> ProcessState:
+        """Returns whether a node is running, paused, cut off or down."""
+        return self._processes.state(node if isinstance(node, NodeSpec) else self._layout.node(node))
 
     def pid_of(self, node: int | str) -> int | None:
         """Returns the pid of a node, or None if it is down."""
@@ -350,17 +384,12 @@ class LocalCluster:
         """Returns the name of the active controller, or None."""
         return self.observer.active_controller()
 
-    def wait_until(
-        self, condition: Callable[[], T | None], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = ""
-    ) -> T:
-        """Calls `condition` until its result is true, and returns the result.
+    def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Calls `condition` until its result is true, and returns the result. It may be async, and it may assert.
 
-        :raises WaitTimeoutError: this took too long
+        :raises WaitTimeoutError: this took too long; the message has the last result or failed assertion
         """
-        response = poll(condition, deadline=time.monotonic() + timeout_s)
-        if not response:
-            raise WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for: {what or _place_of(condition)}")
-        return response
+        return wait_until(condition, timeout_s=timeout_s, what=what)
 
     # --- who may do what -----------------------------------------------------------------------------------------
 
@@ -380,6 +409,10 @@ class LocalCluster:
         random unless you give one.
         """
         return self._users.add(user, password)
+
+    def remove_user(self, user: str) -> None:
+        """Undoes `add_user`: removes the user's password, or gives "app" and "admin" their first one again."""
+        self._users.remove(user)
 
     def allow(
         self,
@@ -423,9 +456,3 @@ class LocalCluster:
         self._users.close()
         if self._observer is not None:
             self._observer.close()
-
-
-def _place_of(condition: Callable[..., object]) -> str:
-    """Says which condition it is, for those without a name."""
-    code = getattr(condition, "__code__", None)
-    return "the condition" if code is None else f"the condition in {code.co_filename}, line {code.co_firstlineno}"

@@ -1,152 +1,308 @@
-"""A cluster for tests: pytest fixtures that every project has which installs klamm. docs/testing.md describes them.
+"""The pytest fixtures that every project has which installs klamm. docs/testing.md describes them.
 
-    def test_orders(klamm_cluster, klamm_topic):
-        producer = KafkaProducer(bootstrap_servers=klamm_cluster.kafka_bootstrap_servers)   # any Kafka client
-        producer.send(klamm_topic, b"first").get()
+    def test_invoices(klamm):
+        klamm.topic("orders").seed([{"id": 1}])
+        klamm.group("billing").wait_caught_up()
 
-* `klamm_cluster`: a running cluster, started by the first test that uses it and shared until the end of the session
-* `klamm_clean_cluster`: the same cluster; the topics and groups that a test creates are deleted after it
-* `klamm_topic`: the name of a new topic, which is deleted after the test
-* `klamm_secure_cluster`: a cluster of its own whose clients need TLS, a login and rights
+* `klamm`: a `Kit` whose cluster the tests share. It is healed and cleaned after each test
+* `klamm_isolated`: the same with a new cluster
+* `klamm_session`: the shared kit, for fixtures that live longer than a test
+* `klamm_cluster`, `klamm_clean_cluster`, `klamm_secure_cluster`: a plain `LocalCluster` without the kit
+* `klamm_topic`: the name of a new topic in `klamm_clean_cluster`
 
-If a test fails, its report shows what the nodes of the cluster warned of meanwhile.
+Every pytest session imports this module, on Windows too. So it imports what a cluster needs only when one is started.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-import uuid
-import warnings
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-if TYPE_CHECKING:
-    from ..client.admin import Admin
-    from .local import LocalCluster
+from .testing.environment import LOGIN_VARIABLE, Addresses, variables_for
+from .testing.kit_pool import KitPool
+from .testing.options import ClusterOptions, parse_settings, parse_topics, parse_variables
 
-_CLUSTERS = pytest.StashKey[dict[str, "LocalCluster"]]()  # the running ones, by the name of their fixture
+if TYPE_CHECKING:
+    from .local import LocalCluster
+    from .testing.kit import Kit
+
+KIT = pytest.StashKey["Kit"]()
+"""In the stash of a test that uses `klamm` or `klamm_isolated`."""
+_POOL = pytest.StashKey[KitPool]()
+_CLUSTERS = pytest.StashKey[list["LocalCluster"]]()  # those that a test uses
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
+_PLAIN_FIXTURES = ("klamm_secure_cluster", "klamm_cluster")
 _NAME_LENGTH_MAX = 100
 
 
+# --- configuration -----------------------------------------------------------------------------------------------
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds options for the size of the cluster."""
-    group = parser.getgroup("klamm", "the cluster of the fixture klamm_cluster")
-    group.addoption("--klamm-brokers", type=int, default=3, metavar="N", help="the number of brokers; default: 3")
+    """Adds the options, and the keys of the configuration file."""
+    group = parser.getgroup("klamm", "the clusters of Klamm's fixtures")
+    group.addoption("--klamm-brokers", type=int, metavar="N", help="the number of brokers; default: 3")
     group.addoption(
-        "--klamm-controllers", type=int, default=3, metavar="N", help="the number of controllers: 1, 3 or 5; default: 3"
+        "--klamm-controllers",
+        type=int,
+        metavar="N",
+        help="the number of controllers: 1, 3 or 5; default: 1, and 3 for the fixture klamm_cluster",
+    )
+    parser.addini("klamm_env", "variables that get the cluster's address before anything is imported", "linelist")
+    parser.addini("klamm_topics", 'topics that each test finds empty, such as "orders partitions=3"', "linelist")
+    parser.addini("klamm_settings", 'settings of the cluster, such as "num.partitions=3"', "linelist")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Sets the variables of `klamm_env` before conftest.py is imported, and before pytest-django loads settings."""
+    _pool(early_config)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Registers the mark."""
+    config.addinivalue_line(
+        "markers", "klamm(brokers=3, controllers=1, settings={}, secure=False, isolated=False): the fixture's cluster"
     )
 
 
-@pytest.fixture(scope="session")
-def klamm_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
-    """A running LocalCluster that all tests of the session share.
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """All programs under test are imported now."""
+    _pool(session.config).adopt_topics()
 
-    Tests should leave all brokers running. Those that kill brokers should start a LocalCluster of their own.
+
+def _pool(config: pytest.Config) -> KitPool:
+    if _POOL not in config.stash:
+        try:
+            settings = parse_settings(config.getini("klamm_settings"))
+            options = ClusterOptions(*_size(config, controllers=1), settings)
+            topics, variables = parse_topics(config.getini("klamm_topics")), parse_variables(config.getini("klamm_env"))
+        except (ValueError, TypeError) as error:
+            raise pytest.UsageError(f"klamm: {error}") from None
+        pool = config.stash[_POOL] = KitPool(options, topics, variables)
+        stack = contextlib.ExitStack()
+        config.add_cleanup(stack.close)
+        stack.callback(pool.close)
+        if variables:
+            stack.enter_context(_environment(pool.promise_addresses()))
+    return config.stash[_POOL]
+
+
+def _size(config: pytest.Config, *, controllers: int) -> tuple[int, int]:
+    # `getoption` does not work before conftest.py is imported, and a worker of xdist gets its options only later.
+    given = {**vars(config.known_args_namespace), **{k: v for k, v in vars(config.option).items() if v is not None}}
+    brokers, chosen = given.get("klamm_brokers"), given.get("klamm_controllers")
+    return 3 if brokers is None else brokers, controllers if chosen is None else chosen
+
+
+@contextlib.contextmanager
+def _environment(variables: Mapping[str, str]) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in variables.items():
+            if value or name != LOGIN_VARIABLE:
+                patch.setenv(name, value)
+            else:
+                patch.delenv(name, raising=False)
+        yield
+
+
+# --- the kit -----------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def klamm(_klamm_kit: Kit) -> Kit:
+    """A running cluster, and the calls to seed it, read it, wait for it and break it. See docs/testing.md.
+
+    Tests share the cluster. After each, it is healed, and its topics and groups are deleted.
     """
-    yield from _shared(request)
+    return _klamm_kit
+
+
+@pytest.fixture
+def klamm_isolated(_klamm_kit: Kit) -> Kit:
+    """Like `klamm`, with a new cluster for this test. Its fixtures that ask for `klamm` get the same one."""
+    return _klamm_kit
 
 
 @pytest.fixture(scope="session")
-def klamm_secure_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
+def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
+    """The kit of `klamm`, for a fixture with a wider scope. What that fixture creates stays as long as it lives."""
+    with _clear_errors():
+        kit = _pool(pytestconfig).default()
+    with _environment(kit.environment()):
+        yield kit
+
+
+@pytest.fixture
+def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
+    pool = _pool(request.config)
+    with contextlib.ExitStack() as stack:
+        with _clear_errors():
+            options = replace(pool.options, isolated="klamm_isolated" in request.fixturenames)
+            for mark in reversed(list(request.node.iter_markers("klamm"))):
+                options = options.marked(mark.args, mark.kwargs)
+            kit = request.node.stash[KIT] = stack.enter_context(pool.lend(options))
+        stack.enter_context(_environment(kit.environment()))
+        _watch(request.node, kit.cluster)
+        yield kit
+
+
+@contextlib.contextmanager
+def _clear_errors() -> Iterator[None]:
+    """A mistake in the options is reported without a stack trace."""
+    from ..proto.errors import KafkaError
+    from .machine.errors import DeployError
+
+    try:
+        yield
+    except (ValueError, DeployError, KafkaError) as error:
+        raise pytest.fail.Exception(f"klamm: {error}", pytrace=False) from None
+
+
+@pytest.hookimpl(hookwrapper=True)  # not the newer `wrapper`, which pytest 7 does not have
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
+    """What a fixture creates with `klamm_session` is kept until the fixture ends."""
+    if fixturedef.scope == "function" or "klamm_session" not in fixturedef.argnames:
+        yield
+        return
+    pool = _pool(request.config)
+    pool.default()
+    yield
+    request.addfinalizer(pool.keep())
+
+
+# --- the start and the end of a test -----------------------------------------------------------------------------
+
+
+@pytest.fixture(autouse=True)
+def _klamm_test(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Points the environment at the test's cluster before the test's other fixtures run."""
+    plain = [request.getfixturevalue(name) for name in _PLAIN_FIXTURES if name in request.fixturenames]
+    with contextlib.ExitStack() as stack:
+        for cluster in plain:
+            from .local import LocalCluster
+
+            if isinstance(cluster, LocalCluster):  # a project may define these fixtures itself
+                addresses = Addresses(cluster.kafka_bootstrap_servers, cluster.bootstrap_servers)
+                stack.enter_context(_environment(variables_for(addresses, _pool(request.config).variables)))
+                _watch(request.node, cluster)
+        if "_klamm_kit" in request.fixturenames:
+            request.getfixturevalue("_klamm_kit")
+        yield
+    if KIT not in request.node.stash:
+        _pool(request.config).note_other_use()
+
+
+def _watch(item: pytest.Item, cluster: LocalCluster) -> None:
+    from .machine.node_warnings import log_sizes
+
+    item.stash.setdefault(_CLUSTERS, []).append(cluster)
+    item.stash.setdefault(_LOG_SIZES, {}).update(log_sizes(cluster.layout.nodes))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Ends the test's faults before its fixtures end, so that their clients can close."""
+    kit = item.stash.get(KIT, None)
+    for cluster in item.stash.get(_CLUSTERS, ()):
+        item.addfinalizer(partial(_end_faults, kit) if kit and cluster is kit.cluster else partial(_heal, cluster))
+
+
+def _end_faults(kit: Kit) -> None:
+    from .machine.errors import DeployError
+
+    with contextlib.suppress(DeployError):  # the pool meets it again, and replaces the cluster
+        kit._end_faults()
+
+
+def _heal(cluster: LocalCluster) -> None:
+    from .testing.healing import await_health, revive_nodes
+    from .testing.waiting import WAIT_SECONDS_MAX
+
+    with _clear_errors():
+        if not cluster.is_closed and revive_nodes(cluster):
+            await_health(cluster, WAIT_SECONDS_MAX)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Fails a test for what the kit has found, and adds what the cluster knows to the report of a failed one."""
+    outcome = yield
+    report: pytest.TestReport = outcome.get_result()
+    if _CLUSTERS not in item.stash:
+        return
+    kit = item.stash.get(KIT, None)
+    if kit is not None and report.when == "call" and report.passed and (reasons := _reasons_to_fail(item, kit)):
+        report.outcome, report.longrepr = "failed", "\n".join(reasons)
+    if report.failed and report.when != "teardown":
+        report.sections += [(title, text) for title, text in _sections(item, kit) if text]
+
+
+def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
+    """Why a test fails although its own assertions hold."""
+    reasons: list[str] = []
+    return reasons
+
+
+def _sections(item: pytest.Item, kit: Kit | None) -> Iterator[tuple[str, str]]:
+    """The titles and texts for the report of a failed test. Empty ones are left out."""
+    from .machine.node_warnings import warnings_since
+
+    nodes = [node for cluster in item.stash[_CLUSTERS] for node in cluster.layout.nodes]
+    yield "Warnings of Klamm's nodes", "\n".join(warnings_since(nodes, item.stash[_LOG_SIZES]))
+
+
+# --- plain clusters ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="session")
+def klamm_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
+    """A running LocalCluster that all tests of the session share. Nodes that a test breaks are brought back."""
+    from .local import LocalCluster
+
+    with LocalCluster(*_size(pytestconfig, controllers=3)) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def klamm_secure_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
     """Like `klamm_cluster`, but clients need TLS and a login, and may do only what they are allowed to.
 
     `client_settings` returns what a client needs, and `allow` gives its user a right.
     """
-    yield from _shared(request, secure=True)
+    from .local import LocalCluster
 
-
-def _shared(request: pytest.FixtureRequest, *, secure: bool = False) -> Iterator[LocalCluster]:
-    from .local import LocalCluster  # imported here, so that sessions without a cluster do not have to wait for it
-
-    brokers: int = request.config.getoption("--klamm-brokers")
-    controllers: int = request.config.getoption("--klamm-controllers")
-    running = request.session.stash.setdefault(_CLUSTERS, {})
-    with LocalCluster(brokers, controllers, secure=secure) as cluster:
-        running[str(request.fixturename)] = cluster
+    with LocalCluster(*_size(pytestconfig, controllers=3), secure=True) as cluster:
         yield cluster
-        del running[str(request.fixturename)]
-
-
-@pytest.fixture(scope="session")
-def _klamm_admin(klamm_cluster: LocalCluster) -> Iterator[Admin]:
-    from ..client.admin import Admin
-
-    with Admin(**klamm_cluster.client_settings("klamm", "admin"), client_id="klamm-pytest") as admin:
-        yield admin
 
 
 @pytest.fixture
-def klamm_clean_cluster(klamm_cluster: LocalCluster, _klamm_admin: Admin) -> Iterator[LocalCluster]:
-    """The cluster of `klamm_cluster`. After the test, the topics and groups are deleted that were not there before.
+def klamm_clean_cluster(klamm_cluster: LocalCluster) -> Iterator[LocalCluster]:
+    """The cluster of `klamm_cluster`. After the test, the topics, groups and settings are as they were before.
 
     A test should close its clients: one that goes on using a deleted topic creates it again.
     """
-    topics, groups = _topics(_klamm_admin), _group_ids(_klamm_admin)
-    yield klamm_cluster
-    for group_id in sorted(_group_ids(_klamm_admin) - groups):
-        _delete_group(_klamm_admin, group_id)
-    new = _topics(_klamm_admin) - topics
-    if new:
-        _klamm_admin.delete_topics(sorted(new))
+    from .testing.cleaning import Baseline, clean, snapshot
+    from .testing.kit_client import KitClient
+    from .testing.waiting import wait_for
+
+    with contextlib.closing(KitClient(klamm_cluster)) as client:
+        before = wait_for(lambda: snapshot(client, Baseline([])), "a description of the cluster")
+        yield klamm_cluster
+        clean(client, Baseline([before]))
 
 
 @pytest.fixture
 def klamm_topic(klamm_clean_cluster: LocalCluster, request: pytest.FixtureRequest) -> str:
     """The name of a topic that no other test uses, with the test's name in it. Its first use creates the topic."""
+    import uuid
+
     name = re.sub(r"[^a-zA-Z0-9._-]+", "-", request.node.name)[:_NAME_LENGTH_MAX].strip("-")
     return f"{name}-{uuid.uuid4().hex[:8]}"
-
-
-def _topics(admin: Admin) -> set[str]:
-    """All topics but the brokers' own, such as __consumer_offsets."""
-    return {name for name in admin.list_topics() if not name.startswith("__")}
-
-
-def _group_ids(admin: Admin) -> set[str]:
-    return {group.group_id for group in admin.list_consumer_groups()}
-
-
-def _delete_group(admin: Admin, group_id: str) -> None:
-    """Deletes a group, after removing members whose consumers the test has not closed."""
-    from ..proto.errors import GroupIdNotFoundError, NonEmptyGroupError
-
-    try:
-        try:
-            admin.delete_consumer_groups([group_id])
-        except NonEmptyGroupError:
-            admin.remove_members_from_consumer_group(group_id)
-            admin.delete_consumer_groups([group_id])
-    except GroupIdNotFoundError:  # it had no offsets, and ended with its last member
-        pass
-    except NonEmptyGroupError:
-        warnings.warn(f"a consumer of group {group_id!r} is still running: close it in the test", stacklevel=1)
-
-
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Notes how long the nodes' logs are."""
-    clusters = item.session.stash.get(_CLUSTERS, {})
-    if clusters:
-        from .machine.node_warnings import log_sizes
-
-        item.stash[_LOG_SIZES] = log_sizes([node for cluster in clusters.values() for node in cluster.layout.nodes])
-
-
-@pytest.hookimpl(hookwrapper=True)  # not the newer `wrapper`, which pytest 7 does not have
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Adds the nodes' warnings to the report of a failed test that uses the shared cluster."""
-    outcome = yield
-    report: pytest.TestReport = outcome.get_result()
-    names = getattr(item, "fixturenames", ())
-    used = [cluster for name, cluster in item.session.stash.get(_CLUSTERS, {}).items() if name in names]
-    if not report.failed or not used:
-        return
-    from .machine.node_warnings import warnings_since
-
-    nodes = [node for cluster in used for node in cluster.layout.nodes]
-    lines = warnings_since(nodes, item.stash.get(_LOG_SIZES, {}))
-    if lines:
-        report.sections.append(("Warnings of Klamm's nodes", "\n".join(lines)))

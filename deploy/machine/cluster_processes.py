@@ -26,6 +26,7 @@ from .node_process import (
     node_environment,
     spawn_node,
 )
+from .polling import monotonic
 from .quorum_formation import is_formed, mark_formed
 from .security_files import create_secrets, first_user_options
 
@@ -245,9 +246,9 @@ class ClusterProcesses:
 
     @staticmethod
     def _wait(condition: Callable[[], bool], *, timeout_s: float) -> bool:
-        deadline = time.monotonic() + timeout_s
+        deadline = monotonic() + timeout_s
         while not condition():
-            if time.monotonic() >= deadline:
+            if monotonic() >= deadline:
                 return False
             time.sleep(POLL_SECONDS)
         return True

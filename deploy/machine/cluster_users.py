@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
+from ...proto.testing.seen_request import KIT_CLIENT_PREFIX
 from .client_settings import LOGIN_MECHANISMS, Login, client_settings
 from .errors import ClusterStateError
+from .polling import monotonic
 from .readiness import await_metadata
 from .security_files import ADMIN, APP, MECHANISMS, authority_path, read_password
 
@@ -56,6 +57,15 @@ class ClusterUsers:
         self._passwords[user] = password
         return password
 
+    def remove(self, user: str) -> None:
+        """See `LocalCluster.remove_user`."""
+        if user in (ADMIN, APP):
+            self.add(user, read_password(self._layout.folder, user))
+        else:
+            self._as_admin().delete_password(user, None)
+            self._await_brokers()
+        self._passwords.pop(user, None)
+
     def allow(
         self, user: str, operations: tuple[str, ...], topic: str | None, group: str | None, transactional_id: str | None
     ) -> None:
@@ -83,11 +93,11 @@ class ClusterUsers:
         if self._admin is None:
             from ...client.admin import Admin  # imports grpc
 
-            self._admin = Admin(**self.settings("klamm", ADMIN, MECHANISMS[0]))
+            self._admin = Admin(**self.settings("klamm", ADMIN, MECHANISMS[0]), client_id=KIT_CLIENT_PREFIX)
         return self._admin
 
     def _await_brokers(self) -> None:
-        await_metadata(self._observer(), deadline=time.monotonic() + _WAIT_SECONDS_MAX)
+        await_metadata(self._observer(), deadline=monotonic() + _WAIT_SECONDS_MAX)
 
 
 def access_control_entries(

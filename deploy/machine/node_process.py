@@ -12,7 +12,6 @@ import os
 import selectors
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +20,7 @@ from typing import Final, Protocol
 from .errors import NodeStartError
 from .launcher import ChildProcess, SharedLauncher
 from .layout import NodeSpec
+from .polling import monotonic
 from .reaper import END, process_folder, process_is_stopped, process_start_time, signal_process
 
 LOG_TAIL_LINES: Final = 20
@@ -133,14 +133,14 @@ def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: 
 
     :raises NodeStartError: a node ended, or no node reported anything for too long
     """
-    deadline = time.monotonic() + timeout_s
+    deadline = monotonic() + timeout_s
     received: dict[int, bytes] = {}
     with selectors.DefaultSelector() as selector:
         for node in nodes:
             assert node.popen.stdout is not None  # for mypy: spawn_node always creates the pipe
             selector.register(node.popen.stdout, selectors.EVENT_READ, node)
         while selector.get_map():
-            events = selector.select(max(0.0, deadline - time.monotonic()))
+            events = selector.select(max(0.0, deadline - monotonic()))
             if not events:
                 late: NodeProcess = next(iter(selector.get_map().values())).data
                 raise _start_error(late.spec, f"it was not ready within {timeout_s:g} s")
@@ -153,7 +153,7 @@ def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: 
                 *lines, received[key.fd] = received[key.fd].split(b"\n")
                 for line in lines:
                     if line.startswith(STARTING_PREFIX):
-                        deadline = time.monotonic() + timeout_s
+                        deadline = monotonic() + timeout_s
                         if on_progress is not None:
                             on_progress(f"{node.spec.process}: {line.removeprefix(STARTING_PREFIX).decode()}")
                 if any(line.startswith(READY_PREFIX) for line in lines):

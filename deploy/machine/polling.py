@@ -2,27 +2,68 @@
 
 A question to each node of a cluster costs milliseconds of processor time. Asked without a pause it would slow down the
 nodes that are starting or catching up, which is what the caller waits for. So the pause grows with the question's cost.
+
+The clocks here go on while a test has stopped those of the module `time` with freezegun or time-machine.
 """
 
 from __future__ import annotations
 
+import sys
+import threading
 import time
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Final, TypeVar
+
+from ...client.network.system_clock import monotonic_ns
 
 PAUSE_SECONDS_MIN: Final = 0.01
 PAUSE_SECONDS_MAX: Final = 0.1
 PAUSE_PER_SECOND_ASKED: Final = 4.0
 
+CANCELLED: Final[ContextVar[threading.Event | None]] = ContextVar("cancelled", default=None)
+"""In a thread that waits on behalf of a task: the event that is set when the task is cancelled."""
+
 T = TypeVar("T")
 
 
+class WaitCancelled(BaseException):
+    """Ends a thread whose task was cancelled. Nobody sees it."""
+
+
+def monotonic() -> float:
+    """The seconds of `time.monotonic`."""
+    return monotonic_ns() / 1e9
+
+
+def wall_time() -> float:
+    """The seconds since 1970, as the nodes see them."""
+    time_machine = sys.modules.get("time_machine")
+    if time_machine is not None and time_machine.escape_hatch.is_travelling():
+        return float(time_machine.escape_hatch.time.time())
+    return time.clock_gettime(time.CLOCK_REALTIME) if hasattr(time, "clock_gettime") else time.time()
+
+
 def poll(condition: Callable[[], T], *, deadline: float) -> T:
-    """The first true answer, or the last false one when the deadline (monotonic clock) has passed."""
+    """The first true answer, or the last false one when the deadline (by `monotonic`) has passed."""
     while True:
-        began = time.monotonic()
+        began = monotonic()
         response = condition()
-        now = time.monotonic()
+        now = monotonic()
         if response or now >= deadline:
             return response
-        time.sleep(min(max(PAUSE_SECONDS_MIN, PAUSE_PER_SECOND_ASKED * (now - began)), PAUSE_SECONDS_MAX))
+        pause(pause_after(now - began))
+
+
+def pause_after(asked_s: float) -> float:
+    """The seconds to pause after a question that took this long."""
+    return min(max(PAUSE_SECONDS_MIN, PAUSE_PER_SECOND_ASKED * asked_s), PAUSE_SECONDS_MAX)
+
+
+def pause(seconds: float) -> None:
+    """Sleeps. :raises WaitCancelled: see `CANCELLED`"""
+    cancelled = CANCELLED.get()
+    if cancelled is None:
+        time.sleep(seconds)
+    elif cancelled.wait(seconds):
+        raise WaitCancelled

@@ -14,12 +14,12 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from .errors import ClusterStateError
+from .polling import wall_time
 from .quorum_formation import is_formed
 
 ADMIN: Final = "admin"
@@ -83,7 +83,7 @@ def create_secrets(folder: Path, host: str) -> None:
     (folder / _FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
     for user in (ADMIN, APP):
         write_private(user_folder(folder, user) / _PASSWORD, secrets.token_urlsafe(_PASSWORD_BYTES) + "\n")
-    authority = CertificateAuthority.create("Klamm on this machine", time.time())  # its key is not kept
+    authority = CertificateAuthority.create("Klamm on this machine", wall_time())  # its key is not kept
     key_store = authority.issue("klamm", hosts=[*dict.fromkeys((*_HOSTS, host))], days=AUTHORITY_DAYS)
     write_private(authority_path(folder), authority.certificate.decode())
     write_private(folder / _FOLDER / _BROKERS, key_store.decode())  # the last one: see above

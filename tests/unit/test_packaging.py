@@ -18,8 +18,8 @@ def test_every_package_is_listed() -> None:
     assert set(settings["tool"]["setuptools"]["packages"]) == found
 
 
-def test_the_root_holds_no_python_but_its_init_and_what_builds_it() -> None:
-    assert {path.name for path in ROOT.glob("*.py")} == {"__init__.py", "setup.py"}
+def test_the_root_holds_no_python_but_its_init_the_test_kit_and_what_builds_it() -> None:
+    assert {path.name for path in ROOT.glob("*.py")} == {"__init__.py", "setup.py", "testing.py"}
 
 
 def test_generated_code_does_not_ask_for_new_versions() -> None:

@@ -31,7 +31,7 @@ def _await(monkeypatch: pytest.MonkeyPatch, folder: Path, lines: list[bytes]) ->
             os.write(into, lines.pop(0))
             return super().select(0)
 
-    monkeypatch.setattr(node_process, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(node_process, "monotonic", lambda: now)
     monkeypatch.setattr(node_process, "selectors", SimpleNamespace(DefaultSelector=Selector, EVENT_READ=1))
     spec: Any = SimpleNamespace(process="broker-1", log_path=folder / "log.txt")
     reported: list[str] = []

@@ -12,7 +12,7 @@ from klamm.deploy.machine import polling
 def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     """Time passes only in `time.sleep`, which records how long each pause was."""
     slept: list[float] = []
-    monkeypatch.setattr(time, "monotonic", lambda: sum(slept))
+    monkeypatch.setattr(polling, "monotonic", lambda: sum(slept))
     monkeypatch.setattr(time, "sleep", slept.append)
     return slept
 

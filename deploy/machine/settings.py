@@ -1,0 +1,139 @@
+"""Sorts the settings of a local cluster by who needs them: brokers, controllers, or the running cluster. Pure.
+
+The nodes check names and values. This module may not import their definitions, so a test compares its tables with them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+OF_CONTROLLERS: Final = frozenset(
+    {
+        "auto.leader.rebalance.enable",
+        "broker.crash.grace.ms",
+        "broker.session.timeout.ms",
+        "clock.skew.max.ms",
+        "controller.quorum.election.timeout.max.ms",
+        "controller.quorum.election.timeout.min.ms",
+        "controller.quorum.heartbeat.interval.ms",
+        "controller.quorum.id",
+        "controller.quorum.leader.fallback.timeout.ms",
+        "controller.quorum.voters",
+        "default.replication.factor",
+        "leader.imbalance.check.interval.seconds",
+        "metadata.log.dir",
+        "metadata.snapshot.entries.max",
+        "metadata.tail.records.max",
+        "num.partitions",
+        "unclean.recovery.grace.ms",
+        "unclean.recovery.timeout.ms",
+    }
+)
+OF_BOTH: Final = frozenset(
+    {
+        "allow.everyone.if.no.acl.found",
+        "authorizer.class.name",
+        "metrics.dialect",
+        "metrics.per.partition.enable",
+        "super.users",
+    }
+)
+OF_EACH_NODE: Final = frozenset(
+    {
+        "controller.quorum.bootstrap.servers",
+        "http.listener",
+        "listener.name.nodes.ssl.key.password",
+        "listener.name.nodes.ssl.keystore.location",
+        "listener.name.nodes.ssl.truststore.location",
+        "listeners",
+        "node.id",
+        "node.socket.dir",
+    }
+)
+"""Both roles have these too, but no two nodes can have the same value."""
+OF_CLUSTER: Final = frozenset(
+    {
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
+        "min.insync.replicas",
+        "unclean.leader.election.enable",
+    }
+)
+"""No file has these. They are set in the running cluster."""
+BROKER_SYNONYMS: Final[Mapping[str, str]] = {
+    "cleanup.policy": "log.cleanup.policy",
+    "delete.retention.ms": "log.cleaner.delete.retention.ms",
+    "file.delete.delay.ms": "log.segment.delete.delay.ms",
+    "flush.messages": "log.flush.interval.messages",
+    "flush.ms": "log.flush.interval.ms",
+    "index.interval.bytes": "log.index.interval.bytes",
+    "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
+    "max.message.bytes": "message.max.bytes",
+    "message.timestamp.after.max.ms": "log.message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms": "log.message.timestamp.before.max.ms",
+    "message.timestamp.type": "log.message.timestamp.type",
+    "min.cleanable.dirty.ratio": "log.cleaner.min.cleanable.ratio",
+    "min.compaction.lag.ms": "log.cleaner.min.compaction.lag.ms",
+    "retention.bytes": "log.retention.bytes",
+    "retention.ms": "log.retention.ms",
+    "segment.bytes": "log.segment.bytes",
+    "segment.index.bytes": "log.index.size.max.bytes",
+    "segment.ms": "log.roll.ms",
+}
+"""A setting of topics stands for the default of all topics."""
+
+
+class SortedSettings(NamedTuple):
+    """Settings as text, by their place."""
+
+    brokers: dict[str, str]
+    controllers: dict[str, str]
+    cluster: dict[str, str]
+
+
+def sort_settings(
+    settings: Mapping[str, object] | None,
+    broker_config: Mapping[str, object] | None = None,
+    controller_config: Mapping[str, object] | None = None,
+) -> SortedSettings:
+    """Gives each setting to those who need it. One that both roles have goes to both if it is in `settings`, and
+    otherwise stays with the role that it was given for, where it has precedence.
+
+    :raises ValueError: `settings` has one that must differ from node to node, or a value cannot be written
+    """
+    found = SortedSettings({}, {}, {})
+    for given, roles in (
+        (settings, (found.brokers, found.controllers)),
+        (broker_config, (found.brokers,)),
+        (controller_config, (found.controllers,)),
+    ):
+        for name, value in as_texts(given or {}).items():
+            if name in OF_EACH_NODE and len(roles) > 1:
+                raise ValueError(f"{name} differs from node to node, and the cluster chooses it; leave it out")
+            if name in OF_BOTH or name in OF_EACH_NODE:
+                places = roles
+            elif name in OF_CLUSTER:
+                places = (found.cluster,)
+            else:
+                places = (found.controllers if name in OF_CONTROLLERS else found.brokers,)
+            for place in places:
+                place[BROKER_SYNONYMS.get(name, name)] = value
+    return found
+
+
+def as_texts(settings: Mapping[str, object]) -> dict[str, str]:
+    """Writes values as Kafka does: True as "true", a list with commas. :raises ValueError: one cannot be written"""
+    if not isinstance(settings, Mapping):
+        raise ValueError(f'settings must be a dict such as {{"retention.ms": 1000}}, not {settings!r}')
+    return {name: _as_text(name, value) for name, value in settings.items()}
+
+
+def _as_text(name: str, value: object) -> str:
+    if value is None:
+        raise ValueError(f"{name} has the value None; for its default, leave it out")
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, list | tuple):
+        return ",".join(_as_text(name, each) for each in value)
+    return str(int(value)) if isinstance(value, float) and value.is_integer() else str(value)

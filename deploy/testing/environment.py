@@ -1,0 +1,36 @@
+"""The environment variables that point a program at a test's cluster, and away from every other one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from ..machine.layout import ClusterLayout
+
+KAFKA_PLACEHOLDER: Final = "{bootstrap_servers}"
+GRPC_PLACEHOLDER: Final = "{grpc_bootstrap_servers}"
+LOGIN_VARIABLE: Final = "KLAMM_CLIENT_CONFIG"
+_ALWAYS: Final = {"KAFKA_BOOTSTRAP_SERVERS": KAFKA_PLACEHOLDER, "KLAMM_BOOTSTRAP_SERVERS": GRPC_PLACEHOLDER}
+
+
+class Addresses(NamedTuple):
+    """The bootstrap servers for Kafka's clients, and for Klamm's."""
+
+    kafka: str
+    grpc: str
+
+
+def variables_for(addresses: Addresses, templates: Mapping[str, str]) -> dict[str, str]:
+    """The usual variables and those of `templates`, with the addresses in place of the placeholders."""
+    return {
+        name: template.replace(KAFKA_PLACEHOLDER, addresses.kafka).replace(GRPC_PLACEHOLDER, addresses.grpc)
+        for name, template in {**_ALWAYS, **templates}.items()
+    }
+
+
+def login_variables(layout: ClusterLayout) -> dict[str, str]:
+    """The login of Klamm's client: that of the user "app", or none in place of one that is for another cluster."""
+    from ..machine.client_settings import settings_path
+
+    return {LOGIN_VARIABLE: str(settings_path(layout.folder, "klamm")) if layout.is_secure else ""}

@@ -1,0 +1,205 @@
+"""Kit: a cluster for tests, and everything that a test does with it. It is the object behind the fixture `klamm`.
+
+This is a facade. Each ability lives in a module of its own and has a few lines here, and in `AsyncKit` if it waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from types import TracebackType
+from typing import Any, Final, Self, TypeVar
+
+from ..local import LocalCluster
+from ..machine.security_files import APP
+from ..machine.settings import as_texts
+from ..machine.waiting import Condition
+from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
+from .cluster_rules import first_rules
+from .environment import Addresses, login_variables, variables_for
+from .group import AsyncGroup, Group
+from .healing import await_health, revive_nodes
+from .kit_client import KitClient
+from .topic import AsyncTopic, Topic, ensure_topic
+from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, wait_for
+
+T = TypeVar("T")
+
+TEST_SETTINGS: Final[Mapping[str, object]] = {"transaction.state.log.num.partitions": 3}
+"""They make tests quick, and change nothing that a client relies on."""
+
+
+class Kit:
+    """A cluster for tests. Without pytest, write `with Kit() as klamm:`."""
+
+    def __init__(
+        self,
+        cluster: LocalCluster | None = None,
+        *,
+        brokers: int = 3,
+        controllers: int = 1,
+        settings: Mapping[str, object] | None = None,
+        secure: bool = False,
+    ) -> None:
+        """Without a `cluster`, the kit has one of its own, which `with` starts and removes.
+
+        `settings` are any of docs/configuration.md. With `secure`, clients need TLS, a login and rights.
+        """
+        self._owns_cluster = cluster is None
+        self.cluster = cluster or LocalCluster(
+            brokers, controllers, settings={**TEST_SETTINGS, **as_texts(settings or {})}, secure=secure
+        )
+        """The nodes: `kill`, `pause`, `cut_off`, `start_node` and more."""
+        self.aio = AsyncKit(self)
+        """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
+        self._client = KitClient(self.cluster)
+        self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
+        self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
+        self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
+
+    def __repr__(self) -> str:
+        return f"<Kit at {self.bootstrap_servers}>"
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    # --- the cluster ---------------------------------------------------------------------------------------------
+
+    def start(self) -> Self:
+        """Starts the kit's own cluster, and waits until it is ready."""
+        if self._owns_cluster:
+            self.cluster.start()
+        return self
+
+    def close(self) -> None:
+        """Closes the kit's connections, and removes the cluster if it is the kit's own."""
+        try:
+            self._client.close()
+        finally:
+            if self._owns_cluster:
+                self.cluster.close()
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The addresses for every Kafka client."""
+        return self.cluster.kafka_bootstrap_servers if self._addresses is None else self._addresses.kafka
+
+    @property
+    def grpc_bootstrap_servers(self) -> str:
+        """The addresses for Klamm's own client."""
+        return self.cluster.bootstrap_servers if self._addresses is None else self._addresses.grpc
+
+    def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
+        """Returns what a client needs to connect, with the names of its library: "confluent-kafka", "kafka-python",
+        "aiokafka", "java" or "klamm". `user` and `mechanism` matter in a secure cluster.
+        """
+        return self.cluster.client_settings(client, user, mechanism)
+
+    def environment(self) -> dict[str, str]:
+        """Returns the environment variables that point a program at the cluster."""
+        addresses = Addresses(self.bootstrap_servers, self.grpc_bootstrap_servers)
+        return {**variables_for(addresses, self._variables), **login_variables(self.cluster.layout)}
+
+    def heal(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Removes all faults, brings all nodes back, and waits until all replicas are in sync. Records stay.
+
+        :raises DeployError: the cluster does not get healthy
+        """
+        __tracebackhide__ = True
+        self._end_faults()
+        await_health(self.cluster, timeout_s)
+
+    def reset(self) -> None:
+        """Heals the cluster and makes it as new: no topics, groups, open transactions, changed settings or rights.
+
+        The topics of `klamm_topics` are there again, and empty.
+
+        :raises DeployError: the cluster does not get healthy
+        """
+        __tracebackhide__ = True
+        self._end_faults()
+        clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
+        await_health(self.cluster, WAIT_SECONDS_MAX)
+
+    def _end_faults(self) -> None:
+        """After this, nothing keeps a client from closing."""
+        if revive_nodes(self.cluster):
+            self._client.close()
+
+    def _declare_topics(self) -> None:
+        """From now on, `reset` empties the topics that exist, and does not delete them."""
+        admin = self._client.admin
+        self._baseline.empty_topics = wait_for(lambda: shapes(admin, user_topics(admin)), "the list of topics")
+
+    def _keep(self) -> Callable[[], None]:
+        """`reset` leaves alone what the cluster has now, until the returned function is called."""
+        kept = wait_for(lambda: snapshot(self._client, self._baseline), "a description of the cluster")
+        self._baseline.kept.append(kept)
+        return lambda: self._baseline.kept.remove(kept)
+
+    # --- topics, groups and waits --------------------------------------------------------------------------------
+
+    def topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        *,
+        replicas: int | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> Topic:
+        """Returns a topic, and creates it if it is missing. One that exists gets further `partitions` and `settings`.
+
+        :raises ValueError: it exists with more partitions, or other replicas
+        :raises KafkaError: the name or a setting is not valid
+        """
+        __tracebackhide__ = True
+        ensure_topic(self._client, name, partitions, replicas, settings)
+        return Topic(self._client, name)
+
+    def group(self, name: str) -> Group:
+        """Returns a consumer group, which need not exist yet."""
+        return Group(self._client, name)
+
+    def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Calls `condition` until its result is true, and returns the result. It may be async, and it may assert.
+
+        :raises WaitTimeoutError: this took too long; the message has the last result or failed assertion
+        """
+        __tracebackhide__ = True
+        return self._client.waits.wait_until(condition, timeout_s, what)
+
+
+class AsyncKit(Twin[Kit]):
+    """The calls of `Kit` that wait, for async code. They never block the event loop."""
+
+    def __init__(self, kit: Kit) -> None:
+        super().__init__(lambda: kit)
+        self._kit = kit
+
+    heal = awaitable(Kit.heal)
+    reset = awaitable(Kit.reset)
+
+    def topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        *,
+        replicas: int | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> AsyncTopic:
+        """Like `Kit.topic`. Await the result, or one of its methods."""
+        return AsyncTopic(name, lambda: self._kit.topic(name, partitions, replicas=replicas, settings=settings))
+
+    def group(self, name: str) -> AsyncGroup:
+        """Like `Kit.group`."""
+        group = self._kit.group(name)
+        return AsyncGroup(lambda: group)
+
+    async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Like `Kit.wait_until`. The condition runs in the calling task."""
+        __tracebackhide__ = True
+        return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)

@@ -1,0 +1,117 @@
+"""A record as a test reads it, and how the values that a test seeds become bytes. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, NamedTuple, TypeAlias
+
+Headers: TypeAlias = Mapping[str, Any] | Iterable[tuple[str, Any]]
+Timestamp: TypeAlias = int | datetime
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Record:
+    """A record of a topic."""
+
+    topic: str
+    partition: int
+    offset: int
+    key: bytes | None
+    value: bytes | None
+    """None for a tombstone."""
+    header_list: tuple[tuple[str, bytes | None], ...] = field(default=())
+    """All headers in their order. A name may occur several times."""
+    timestamp: int = 0
+    """Milliseconds since 1970."""
+
+    @property
+    def headers(self) -> dict[str, bytes | None]:
+        """The last value of each header."""
+        return dict(self.header_list)
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8. :raises ValueError: it is not, or the record is a tombstone"""
+        if self.value is None:
+            raise ValueError(f"{self!r} is a tombstone and has no text; check `record.value is None` first")
+        try:
+            return self.value.decode()
+        except UnicodeDecodeError:
+            raise ValueError(f"the value of {self!r} is not UTF-8") from None
+
+    @property
+    def json(self) -> Any:
+        """The value as JSON; None for a tombstone. :raises ValueError: it is not JSON"""
+        try:
+            return None if self.value is None else json.loads(self.value)
+        except ValueError as error:
+            raise ValueError(f"the value of {self!r} is not JSON: {error}") from None
+
+    def __repr__(self) -> str:
+        key = "" if self.key is None else f" key={_short(self.key)}"
+        return f"<Record {self.topic}-{self.partition}@{self.offset}{key} value={_short(self.value)}>"
+
+
+class Seed(NamedTuple):
+    """A record that is not written yet. None: the kit chooses the partition, or the present time."""
+
+    value: bytes | None
+    key: bytes | None
+    headers: list[tuple[str, bytes | None]]
+    partition: int | None
+    timestamp: int | None
+
+
+def seeds(values: Iterable[Any], *, key: Any, headers: Any, partition: Any, timestamp: Any) -> list[Seed]:
+    """The arguments are those of `Topic.seed`. :raises TypeError: one of them cannot be used"""
+    if isinstance(values, str | bytes | bytearray | Mapping) or not isinstance(values, Iterable):
+        raise TypeError(f"seed takes a list of values; for one record, write seed([{_short(values)}])")
+    return [
+        Seed(
+            to_bytes(value),
+            to_bytes(_of(key, value)),
+            _header_list(_of(headers, value)),
+            _of(partition, value),
+            _milliseconds(_of(timestamp, value)),
+        )
+        for value in values
+    ]
+
+
+def to_bytes(content: Any) -> bytes | None:
+    """Bytes and None stay as they are, text becomes UTF-8, and everything else JSON."""
+    if content is None:
+        return None
+    if isinstance(content, bytes | bytearray | memoryview):
+        return bytes(content)
+    if isinstance(content, str):
+        return content.encode()
+    try:
+        return json.dumps(content).encode()
+    except TypeError as error:
+        raise TypeError(f"{_short(content)} is not bytes, text or JSON ({error}); serialize it first") from None
+
+
+def _of(given: Callable[[Any], Any] | Any, value: Any) -> Any:
+    return given(value) if callable(given) else given
+
+
+def _header_list(headers: Headers | None) -> list[tuple[str, bytes | None]]:
+    pairs = headers.items() if isinstance(headers, Mapping) else headers or ()
+    return [(name, to_bytes(value)) for name, value in pairs]
+
+
+def _milliseconds(timestamp: Timestamp | None) -> int | None:
+    if timestamp is None or isinstance(timestamp, int):
+        return timestamp
+    if isinstance(timestamp, datetime):
+        return round(timestamp.timestamp() * 1000)
+    raise TypeError(f"timestamp must be a datetime, or whole milliseconds since 1970, but is {timestamp!r}")
+
+
+def _short(content: object) -> str:
+    text = repr(content)
+    return text if len(text) <= 80 else f"{text[:77]}..."

@@ -1,0 +1,119 @@
+"""The kit's topics and groups, on the cluster that the fixture `klamm` shares."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from klamm.client import Consumer, KafkaError, Producer, TopicPartition
+from klamm.testing import Kit, WaitTimeoutError
+
+pytestmark = pytest.mark.integration
+
+
+def consumer_of(*topics: str, group: str = "billing", **arguments: object) -> Consumer:
+    """It finds the cluster through the environment."""
+    defaults = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "isolation_level": "read_committed"}
+    return Consumer(*topics, group_id=group, consumer_timeout_ms=30_000, **{**defaults, **arguments})
+
+
+def test_what_is_seeded_is_read(klamm: Kit) -> None:
+    assert os.environ["KAFKA_BOOTSTRAP_SERVERS"] == klamm.bootstrap_servers
+    orders = klamm.topic("orders", partitions=3)
+    then = datetime.now(UTC).replace(microsecond=0) - timedelta(hours=1)
+    seeded = orders.seed([{"id": 1}, "two", b"\xff"], headers={"source": "web"}, timestamp=then)
+    seeded += orders.seed([None], key=7, partition=2)
+    orders.seed(["never"], aborted=True)
+    assert orders.records() == seeded
+    assert [record.value for record in seeded] == [b'{"id": 1}', b"two", b"\xff", None]
+    assert (seeded[0].headers, seeded[0].timestamp) == ({"source": b"web"}, then.timestamp() * 1000)
+    assert b"never" in [record.value for record in orders.records(isolation_level="read_uncommitted")]
+    assert orders.wait_for(where=lambda record: record.key == b"7") == seeded[3:]
+    with pytest.raises(WaitTimeoutError, match=r"5 records in topic 'orders'\nLast seen: 4 in the topic; the last: "):
+        orders.wait_for(5, timeout_s=0)
+
+
+def test_mistakes_are_named(klamm: Kit) -> None:
+    small = klamm.topic("small", 2, settings={"max.message.bytes": 100})
+    with pytest.raises(ValueError, match="no partition 2, only 0 to 1"):
+        small.seed(["x"], partition=2)
+    with pytest.raises(KafkaError, match=r"max\.message\.bytes is 100"):
+        small.seed(["x" * 200])
+    with pytest.raises(ValueError, match="exists with partitions=2"):
+        klamm.topic("small", 1)
+    with pytest.raises(KafkaError, match=r"retention\.ms"):
+        klamm.topic("other", settings={"retention.mss": 1})
+
+
+def test_a_transaction_is_read_as_soon_as_its_commit_returns(klamm: Kit) -> None:
+    orders = klamm.topic("orders")
+    with Producer(transactional_id="shop") as producer:
+        producer.init_transactions()
+        for count in range(5):
+            producer.begin_transaction()
+            producer.send("orders", b"x").get()
+            with pytest.raises(WaitTimeoutError, match="an open transaction hides orders-0"):
+                orders.wait_for(count + 1, timeout_s=0)
+            producer.commit_transaction()
+            assert len(orders.records()) == count + 1
+
+
+def test_a_group_is_caught_up_when_only_markers_and_aborted_records_are_left(klamm: Kit) -> None:
+    orders, billing = klamm.topic("orders", 2), klamm.group("billing")
+    orders.seed(["a", "b"], partition=0)
+    orders.seed(["c", "d"], aborted=True)
+    with pytest.raises(WaitTimeoutError, match="no consumer has joined this group"):
+        billing.wait_caught_up(timeout_s=0)
+    with consumer_of("orders") as consumer:
+        next(consumer)
+        assert [member.assignment for member in billing.wait_stable(1)] == [(("orders", 0), ("orders", 1))]
+        with pytest.raises(WaitTimeoutError, match="orders-0: committed nothing of 4; 1 member, Stable; no commit"):
+            billing.wait_caught_up(timeout_s=0)
+        consumer.commit({TopicPartition("orders", 0): 1})
+        with pytest.raises(WaitTimeoutError, match="orders-0: committed 1 of 4"):
+            billing.wait_caught_up(timeout_s=0)
+        consumer.commit({TopicPartition("orders", 0): 2})
+        billing.wait_caught_up(timeout_s=0)
+        with pytest.raises(WaitTimeoutError, match="there is no topic 'ordres'"):
+            billing.wait_caught_up("ordres", timeout_s=0)
+    assert billing.wait_stable(0) == []
+    assert billing.committed() == {("orders", 0): 2}
+
+
+def test_a_consumer_that_assigns_itself_must_commit_all_partitions_unless_some_are_named(klamm: Kit) -> None:
+    klamm.topic("orders", 2).seed(["a", "b"])
+    with consumer_of() as consumer:
+        consumer.assign([("orders", 0)])
+        next(consumer)
+        consumer.commit()
+    with pytest.raises(WaitTimeoutError, match="orders-1: committed nothing of 1"):
+        klamm.group("billing").wait_caught_up(timeout_s=0)
+    klamm.group("billing").wait_caught_up(partitions=[0], timeout_s=0)
+
+
+def test_leaders_and_coordinators_move(klamm: Kit) -> None:
+    orders, billing = klamm.topic("orders"), klamm.group("billing")
+    seeded, leader, coordinator = orders.seed(["a"]), orders.leader(), billing.coordinator()
+    assert leader != orders.move_leader() == klamm.cluster.leader_of("orders")
+    assert orders.move_leader(to=leader) == leader
+    assert coordinator != billing.move_coordinator() == billing.coordinator()
+    assert orders.records() == seeded
+
+
+def test_the_twins_let_other_tasks_run_and_can_be_cancelled(klamm: Kit) -> None:
+    async def main() -> None:
+        orders = await klamm.aio.topic("orders", 2)
+        waiting = asyncio.create_task(orders.wait_for(2))
+        never = asyncio.create_task(klamm.aio.group("nobody").wait_caught_up(timeout_s=1000))
+        seeded = await orders.seed(["a", "b"])
+        assert await klamm.aio.wait_until(waiting.done)
+        assert await waiting == seeded
+        never.cancel()
+        with pytest.raises(WaitTimeoutError, match="blocked the event loop"):
+            klamm.topic("orders").wait_for(3, timeout_s=0)
+
+    asyncio.run(main())
+    klamm.wait_until(lambda: "klamm-testing-wait" not in [thread.name for thread in threading.enumerate()])
