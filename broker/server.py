@@ -51,6 +51,7 @@ from .coordination.replica_log import ReplicaStateLogs
 from .groups.coordinator import GroupCoordinator
 from .kafka.context import BrokerContext, fetch_sessions
 from .kafka.listener import KafkaListener
+from .kafka.new_topics import NewTopics
 from .log.folder.claim import FolderClaim
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import LogManager, OnProgress
@@ -68,6 +69,7 @@ from .monitoring.broker_metrics import BrokerMetrics
 from .monitoring.remote_offsets import RemoteOffsets
 from .monitoring.security_metrics import security_families
 from .replication.replica_manager import ReplicaConfig, ReplicaManager
+from .replication.streams.high_watermarks import ask_leaders
 from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS
 from .replication.streams.service import ReplicationServicer
 from .replication.streams.transport import GrpcReplicaTransport
@@ -522,6 +524,8 @@ class BrokerServer:
         if self._for_nodes is not None and config.network.socket_dir is not None:
             # The user of the nodes needs no login on their machine: `klamm up` and `klamm status` ask here.
             broker_pb2_grpc.add_BrokerServicer_to_server(self._service, self._for_nodes)
+        new_topics = NewTopics(config.node_id, self._clock, partial(ask_leaders, network=config.network))
+        self._metadata.add_listener(new_topics.metadata_applied)
         self._kafka_context = BrokerContext(
             broker_id=config.node_id,
             config=config,
@@ -529,6 +533,7 @@ class BrokerServer:
             admin=commands,
             replica_manager=self._replica_manager,
             lost_leaders=self._replica_manager.partitions.lost_leaders,
+            new_topics=new_topics,
             log_manager=self._log_manager,
             producer_ids=producer_ids,
             groups=self._groups,

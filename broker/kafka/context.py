@@ -28,6 +28,7 @@ from ..security.sasl.plain import PasswordChecker
 from .client_library import BegunTransaction, ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
+from .new_topics import NewTopics
 from .outbox import UnsentResponses
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class BrokerContext:
     admin: AdminCommands  # commands to the controllers, the metadata image, the description of settings
     replica_manager: ReplicaManager
     lost_leaders: LostLeaders
+    new_topics: NewTopics
     log_manager: LogManager
     producer_ids: ProducerIds
     groups: GroupCoordinator

@@ -7,7 +7,7 @@ import importlib
 import inspect
 import io
 import typing
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import timedelta
 from functools import cache
@@ -21,6 +21,7 @@ from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.kafka import messages
 from klamm.broker.kafka.client_library import BegunTransaction, ClientLibrary
 from klamm.broker.kafka.context import BrokerContext, RequestContext
+from klamm.broker.kafka.new_topics import NewTopics
 from klamm.broker.kafka.table import APIS, Api
 from klamm.broker.membership.commands import AdminCommands
 from klamm.broker.membership.config_description import ConfigDescriber
@@ -36,7 +37,7 @@ from klamm.controller.decisions.decision_version import CURRENT
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
-from klamm.proto.identifiers import BrokerEpoch, BrokerId
+from klamm.proto.identifiers import BrokerEpoch, BrokerId, TopicPartition
 
 API_OF = {api.name: api for api in APIS.values()}
 
@@ -115,6 +116,7 @@ class Handlers:
                 "admin": admin,
                 "replica_manager": cast(Any, None),
                 "lost_leaders": LostLeaders(self.clock),
+                "new_topics": NewTopics(BrokerId(broker_id), self.clock, _all_leaders_know),
                 "log_manager": cast(Any, None),
                 "producer_ids": ProducerIds(BrokerId(broker_id), self._broker_epoch, self.controllers),
                 "groups": cast(Any, None),
@@ -227,3 +229,7 @@ def _empty(hint: Any) -> Any:
     if hint is bool:
         return False
     return "" if issubclass(hint, str) else b"" if issubclass(hint, bytes) else 0
+
+
+async def _all_leaders_know(_: MetadataImage, partitions: Collection[TopicPartition]) -> Collection[TopicPartition]:
+    return partitions

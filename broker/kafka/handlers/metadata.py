@@ -14,9 +14,8 @@
     12   topics requested by id; if one is, topics requested by name are ignored
     13   an error for the whole response (KIP-1102), which is never set
 
-If the request creates a missing topic, the response still says UNKNOWN_TOPIC_OR_PARTITION, as in Apache Kafka: clients
-that have just deleted the topic rely on that, and others retry. Unlike in Apache Kafka, the topic usually exists by the
-time of the response.
+If the request creates a missing topic, the response usually describes it, unlike in Apache Kafka. `new_topics.py` says
+when it is UNKNOWN_TOPIC_OR_PARTITION at first, as there.
 """
 
 from __future__ import annotations
@@ -75,6 +74,10 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         refused = await context.commands.create_missing(names)
         hidden += refused
         names = [name for name in names if name not in refused]
+        newer = admin.image()
+        created = [name for name in names if name not in image.topics and name in newer.topics]
+        if created and await context.broker.new_topics.may_describe(newer, created):
+            image = newer
     return await _response(request, context, image, names, (), hidden)
 
 

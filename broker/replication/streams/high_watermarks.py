@@ -1,0 +1,59 @@
+"""Asks other brokers how far the partitions are that they lead."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Any, Final
+
+import grpc.aio
+
+from ....cluster.image import MetadataImage
+from ....proto.identifiers import BrokerId, Offset, TopicPartition
+from ....proto.replication_pb2 import HighWatermarksRequest
+from ....proto.replication_pb2_grpc import ReplicationStub
+from ....proto.transport.channels import replica_channel
+from ....proto.transport.node_network import NodeNetwork
+
+logger = logging.getLogger(__name__)
+
+RESPONSE_SECONDS_MAX: Final = 5.0
+
+
+async def ask_leaders(
+    image: MetadataImage, wanted: Iterable[TopicPartition], network: NodeNetwork
+) -> dict[TopicPartition, Offset]:
+    """The high watermarks. A partition is left out if its leader does not answer, or does not know that it leads."""
+    by_leader: dict[BrokerId, list[TopicPartition]] = defaultdict(list)
+    for name in wanted:
+        topic = image.topics.get(name.topic)
+        if topic is not None and name.partition < len(topic.partitions):
+            leader = topic.partitions[name.partition].leader
+            if leader is not None:
+                by_leader[leader].append(name)
+    responses = await asyncio.gather(*(_ask(image, leader, names, network) for leader, names in by_leader.items()))
+    return {name: offset for offsets in responses for name, offset in offsets.items()}
+
+
+async def _ask(
+    image: MetadataImage, leader: BrokerId, names: list[TopicPartition], network: NodeNetwork
+) -> dict[TopicPartition, Offset]:
+    """Empty if it does not answer, or is of a version that cannot."""
+    broker = image.brokers.get(leader)
+    endpoint = None if broker is None else broker.endpoint_for_brokers
+    if endpoint is None:
+        return {}
+    request = HighWatermarksRequest(
+        topics=[name.topic for name in names], partitions=[name.partition for name in names]
+    )
+    async with replica_channel(str(endpoint), network) as channel:
+        stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
+        try:
+            response = await stub.HighWatermarks(request, timeout=RESPONSE_SECONDS_MAX)
+        except grpc.aio.AioRpcError as error:
+            logger.debug("high_watermarks_unknown leader=%d error=%s", leader, error.code().name)
+            return {}
+    high_watermarks = zip(names, response.high_watermarks, strict=False)
+    return {name: Offset(offset) for name, offset in high_watermarks if offset >= 0}
