@@ -110,7 +110,6 @@ class LocalCluster:
         check_broker_config(self._settings.brokers)
         if data_folder is not None:
             check_new_folder(Path(data_folder))
-        self._has_usual_command = command is node_command
         self._token = uuid.uuid4().hex
         self._is_temporary = data_folder is None
         folder = Path(tempfile.gettempdir()) / f"klamm-{self._token[:12]}" if data_folder is None else Path(data_folder)
@@ -231,15 +230,14 @@ class LocalCluster:
             raise ClusterStateError("this cluster was closed; create a new one")
         if self._reaper is None:
             self._start_reaper()
+            LAUNCHER.keep()
             self._use_of_launcher.enter_context(LAUNCHER.use())
         self._layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             down = [spec for spec in self._layout.nodes if self._processes.state(spec) is ProcessState.DOWN]
-            # Another command may need the folders of the nodes, which are not there yet.
-            if self._has_usual_command and self._processes.prepare(down):
-                _ = self.observer  # imports grpc, while the launcher imports the modules of the nodes
-            started = self._processes.spawn(down)
-            observer = self.observer
+            orders = self._processes.order(down)
+            observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
+            started = self._processes.confirm(orders)
             self._processes.await_ready(started, timeout_s=timeout_s)
             if wait or self._lacks_settings:
                 await_cluster(self._layout, observer, deadline=monotonic() + timeout_s)
@@ -248,6 +246,7 @@ class LocalCluster:
         except BaseException:
             self.close()
             raise
+        LAUNCHER.import_ahead()
         return self
 
     def _apply_cluster_settings(self) -> None:

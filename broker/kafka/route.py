@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import importlib
 import io
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, NamedTuple
@@ -16,10 +16,27 @@ from ...proto.kafka_types import Buffer, UnservedVersionError, WireError
 from . import messages
 from .table import APIS, Api
 
-_METADATA_KEY: Final = 3
 API_VERSIONS_KEY: Final = 18
 PLAIN_REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """The largest request of an API that carries no user data. Once decoded, a request takes many times its size."""
+
+_USUAL_VERSIONS: Final[Mapping[str, Sequence[int]]] = {
+    "api_versions": (3, 4, 0),
+    "metadata": (13, 5),
+    "get_telemetry_subscriptions": (0,),
+    "init_producer_id": (4,),
+    "produce": (10, 9, 7),
+    "find_coordinator": (2, 6, 1),
+    "join_group": (5, 7),
+    "sync_group": (3, 5),
+    "heartbeat": (3, 4, 1),
+    "offset_fetch": (9, 8, 3),
+    "list_offsets": (7, 11, 3),
+    "fetch": (16, 12, 11),
+    "offset_commit": (9, 8, 3),
+    "leave_group": (1, 5),
+}
+"""What confluent-kafka, kafka-python and aiokafka send to produce, and to consume in a group."""
 
 Parts = Sequence[Buffer]
 """A response's body, in pieces."""
@@ -79,10 +96,11 @@ def find_route(key: int, version: int) -> Route:
     )
 
 
-def import_first_routes() -> None:
-    """Imports what the first requests of nearly every client need: ApiVersions in version 3, and Metadata."""
-    find_route(API_VERSIONS_KEY, 3)
-    find_route(_METADATA_KEY, APIS[_METADATA_KEY].max_version)
+def usual_routes() -> Iterator[Route]:
+    """Imports the routes that most tests need, one in each step."""
+    for api in APIS.values():
+        for version in _USUAL_VERSIONS.get(api.name, ()):
+            yield find_route(api.key, version)
 
 
 def encoded_response(route: Route, response: Any) -> Parts:

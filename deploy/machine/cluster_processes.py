@@ -17,6 +17,7 @@ from .launcher import ChildProcess, SharedLauncher, can_launch
 from .layout import CONTROLLER, ClusterLayout, NodeSpec, is_node_folder
 from .node_process import (
     Command,
+    NodeOrder,
     NodeProcess,
     OnProgress,
     ProcessIdentity,
@@ -24,13 +25,12 @@ from .node_process import (
     await_ready,
     node_command,
     node_environment,
-    spawn_node,
 )
 from .polling import monotonic
 from .quorum_formation import is_formed, mark_formed
 from .security_files import create_secrets, first_user_options
 
-POLL_SECONDS: Final = 0.005
+POLL_SECONDS: Final = 0.002
 
 
 class ClusterProcesses:
@@ -81,6 +81,10 @@ class ClusterProcesses:
         :raises NodeStateError: one of them is running
         :raises ClusterStateError: the folder of one of them has files of somebody else
         """
+        return self.confirm(self.order(specs, options))
+
+    def order(self, specs: Sequence[NodeSpec], options: Sequence[str] = ()) -> list[NodeOrder]:
+        """The first half of `spawn`, which does not wait for the launcher."""
         for spec in specs:
             if self.state(spec) is not ProcessState.DOWN:
                 raise NodeStateError(f"{spec.name} is already {self.state(spec).value} (pid {self.pid(spec)})")
@@ -96,23 +100,25 @@ class ClusterProcesses:
             spec.folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings may have passwords
             spec.config_path.write_text(self._layout.config_text(spec), encoding="utf-8")
         node_sockets.connect(self._layout, specs)
-        self.prepare(specs)
-        started = []
+        commands = {spec.process: (spec, [*self._command_of(spec), *options]) for spec in specs}
         environment = node_environment(self._environment)
-        for spec in {spec.process: spec for spec in specs}.values():
-            node = spawn_node(spec, [*self._command_of(spec), *options], environment, self._launcher)
-            self.identities[spec.process], self._children[spec.process] = node.identity, node.popen
-            started.append(node)
-            self._on_spawn(node)
-        return started
+        if self._launcher is not None:
+            self._launcher.prepare(sum(can_launch(command) for _, command in commands.values()), environment)
+        orders = []
+        for spec, command in commands.values():
+            orders.append(NodeOrder(spec, command, environment, self._launcher))
+            if orders[-1].process is not None:
+                self._note(orders[-1].process)
+        return orders
 
-    def prepare(self, specs: Sequence[NodeSpec]) -> bool:
-        """Starts the launcher if it will start these nodes, so that the caller can do something else until it is ready.
-        Returns False if they start without it.
-        """
-        commands = [self._command_of(spec) for spec in {spec.process: spec for spec in specs}.values()]
-        count = sum(map(can_launch, commands))
-        return self._launcher is not None and self._launcher.prepare(count, node_environment(self._environment))
+    def confirm(self, orders: Sequence[NodeOrder]) -> list[NodeProcess]:
+        """The second half of `spawn`."""
+        return [order.process or self._note(order.confirm()) for order in orders]
+
+    def _note(self, node: NodeProcess) -> NodeProcess:
+        self.identities[node.spec.process], self._children[node.spec.process] = node.identity, node.popen
+        self._on_spawn(node)
+        return node
 
     def _command_of(self, spec: NodeSpec) -> Sequence[str]:
         new_quorum = (spec.role == CONTROLLER or spec.is_combined) and not is_formed(self._layout.folder)
@@ -149,11 +155,10 @@ class ClusterProcesses:
 
     def kill_all(self) -> None:
         """Kills all running nodes with SIGKILL. Ignores those that end on their own at the same time."""
+        for identity in self.identities.values():
+            identity.send(signal.SIGKILL)
         for spec in self._layout.nodes:
-            identity = self.identities.get(spec.process)
-            if identity is not None:
-                identity.send(signal.SIGKILL)
-                self.wait_down(spec, timeout_s=10.0)
+            self.wait_down(spec, timeout_s=10.0)
 
     def pause(self, spec: NodeSpec) -> None:
         """Pauses the node with SIGSTOP. It keeps its connections but does nothing.

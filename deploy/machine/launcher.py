@@ -1,7 +1,8 @@
 """The launcher of this program, which starts the nodes of all its clusters as forks of one process.
 
-`klamm.deploy.node.launcher` is that process, and says why. It runs while a cluster needs it (`SharedLauncher.use`) and
-ends with this program, even if that is killed. Nodes that it cannot start are started without it.
+`klamm.deploy.node.launcher` is that process, and says why. It runs while a cluster needs it (`SharedLauncher.use`), or
+is kept for the next one, and ends with this program, even if that is killed. Nodes that it cannot start are started
+without it.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pathlib import Path
 from typing import IO, Final, Protocol
 
 from .inherited_state import inherited_state
-from .launch_order import ENDED, STARTED, LaunchOrder
+from .launch_order import ENDED, STARTED, LaunchOrder, send_import_ahead
 from .reaper import TOKEN_VARIABLE, process_start_time, signal_process
 
 NODE_PROGRAMS: Final = frozenset({"klamm.controller", "klamm.broker", "klamm.deploy.node"})
@@ -86,6 +87,42 @@ class ForkedProcess:
         signal_process(self.pid, self.start_time, 9)
 
 
+class OrderedProcess:
+    """A process that the launcher has been told to start. Call `confirm` or `abandon`, once."""
+
+    def __init__(self, launcher: _Launcher, stdout: IO[bytes], status_pipe: IO[bytes]) -> None:
+        self._launcher = launcher
+        self._stdout = stdout
+        self._status_pipe = status_pipe
+        self._process: ForkedProcess | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """True also while nobody has asked whether it has started."""
+        return not self._status_pipe.closed if self._process is None else self._process.is_running
+
+    def confirm(self) -> ForkedProcess | None:
+        """Waits for the launcher. Returns None if it cannot start this process."""
+        response = select.poll()  # select() fails in programs with more than 1024 open files
+        response.register(self._status_pipe, select.POLLIN)
+        if not response.poll(_RESPONSE_SECONDS_MAX * 1000):
+            self._launcher.kill()  # now the pipe ends, or has the status of a node that was forked at the last moment
+        kind, _, what = self._status_pipe.readline().decode().strip().partition(" ")
+        if kind != STARTED:
+            self._launcher.is_usable = kind == ENDED  # otherwise it would refuse the next node, too
+            self.abandon()
+            return None
+        pid, _, start_time = what.partition(" ")
+        self._process = ForkedProcess(int(pid), start_time, self._stdout, self._status_pipe)
+        self._launcher.nodes.add(self._process)
+        return self._process
+
+    def abandon(self) -> None:
+        """If the process has not started yet, it never will. Otherwise it goes on, and a reaper must end it."""
+        self._stdout.close()
+        self._status_pipe.close()
+
+
 class _Launcher:
     """One launcher process."""
 
@@ -107,7 +144,7 @@ class _Launcher:
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,  # Ctrl-C must not end it before the nodes
             )
-        self._nodes: weakref.WeakSet[ForkedProcess] = weakref.WeakSet()
+        self.nodes: weakref.WeakSet[ForkedProcess | OrderedProcess] = weakref.WeakSet()
 
     @property
     def pid(self) -> int:
@@ -119,35 +156,28 @@ class _Launcher:
 
     @property
     def has_nodes(self) -> bool:
-        return any(node.is_running for node in self._nodes)
+        return any(node.is_running for node in self.nodes)
 
-    def start(self, order: LaunchOrder, log: IO[bytes]) -> ForkedProcess | None:
-        """Returns None if it cannot start this process."""
+    def order(self, order: LaunchOrder, log: IO[bytes]) -> OrderedProcess:
         stdout, their_stdout = os.pipe()
         status_fd, their_status_fd = os.pipe()
-        output, status_pipe = os.fdopen(stdout, "rb"), os.fdopen(status_fd, "rb")
+        process = OrderedProcess(self, os.fdopen(stdout, "rb"), os.fdopen(status_fd, "rb"))
         try:
             order.send(self._socket, stdout=their_stdout, stderr=log.fileno(), status_fd=their_status_fd)
-            response = select.poll()  # select() fails in programs with more than 1024 open files
-            response.register(status_pipe, select.POLLIN)
-            hangs = not response.poll(_RESPONSE_SECONDS_MAX * 1000)
         except OSError:
-            hangs = True
+            self.kill()  # now the status pipe ends
         finally:
             os.close(their_stdout)
             os.close(their_status_fd)
-        if hangs:
-            self._process.kill()  # now the pipe ends, or has the status of a node that was forked at the last moment
-        kind, _, what = status_pipe.readline().decode().strip().partition(" ")
-        if kind != STARTED:
-            self.is_usable = kind == ENDED  # otherwise it would refuse the next node, too
-            output.close()
-            status_pipe.close()
-            return None
-        pid, _, start_time = what.partition(" ")
-        node = ForkedProcess(int(pid), start_time, output, status_pipe)
-        self._nodes.add(node)
-        return node
+        self.nodes.add(process)
+        return process
+
+    def import_ahead(self) -> None:
+        with contextlib.suppress(OSError):  # it has ended, which the next order will notice
+            send_import_ahead(self._socket)
+
+    def kill(self) -> None:
+        self._process.kill()
 
     def end(self) -> None:
         """Ends it at once. Its nodes go on."""
@@ -205,9 +235,22 @@ class SharedLauncher:
         self, command: Sequence[str], folder: Path, environment: Mapping[str, str], log: IO[bytes]
     ) -> ForkedProcess | None:
         """Starts the node with this command line, or returns None: then it must be started without a launcher."""
+        ordered = self.order(command, folder, environment, log)
+        return None if ordered is None else ordered.confirm()
+
+    def order(
+        self, command: Sequence[str], folder: Path, environment: Mapping[str, str], log: IO[bytes]
+    ) -> OrderedProcess | None:
+        """Like `start`, but does not wait for the launcher."""
         with self._lock:
             launcher = self._fitting(1, environment) if can_launch(command) else None
-            return None if launcher is None else launcher.start(LaunchOrder(command, str(folder), environment), log)
+            return None if launcher is None else launcher.order(LaunchOrder(command, str(folder), environment), log)
+
+    def import_ahead(self) -> None:
+        """Has the launchers import, while they are idle, what the nodes of later clusters would import at first use."""
+        with self._lock:
+            for launcher in self._launchers:
+                launcher.import_ahead()
 
     def end(self) -> None:
         """Ends the launchers at once. Nodes go on, but nobody learns their exit codes."""

@@ -100,28 +100,52 @@ def node_environment(extra: Mapping[str, str]) -> dict[str, str]:
     return {**{name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}, **extra}
 
 
-def spawn_node(
-    spec: NodeSpec, command: Sequence[str], environment: Mapping[str, str], launcher: SharedLauncher | None = None
-) -> NodeProcess:
-    """Starts the process of a node in its own session, if possible with the launcher. Its folder and configuration must
-    exist.
-    """
-    with spec.log_path.open("ab") as log:
-        forked = launcher.start(command, spec.folder, environment, log) if launcher is not None else None
-        if forked is not None:
-            return NodeProcess(spec, forked, ProcessIdentity(forked.pid, forked.start_time))
-        popen = subprocess.Popen(
-            command,
-            cwd=spec.folder,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=log,
-            env=environment,
-            start_new_session=True,  # Ctrl-C and a closed terminal only affect the program that started it
-        )
-    # The pid of a child process is not reused before it is waited for, so this is its own start time. It is empty if
-    # the process has already ended.
-    return NodeProcess(spec, popen, ProcessIdentity(popen.pid, process_start_time(popen.pid) or ""))
+class NodeOrder:
+    """The start of a node's process in its own session, if possible by the launcher. Call `confirm` or `abandon`."""
+
+    def __init__(
+        self, spec: NodeSpec, command: Sequence[str], environment: Mapping[str, str], launcher: SharedLauncher | None
+    ) -> None:
+        """Begins the start, and does not wait. The folder and the configuration of the node must exist."""
+        self._spec = spec
+        self._command = command
+        self._environment = environment
+        with spec.log_path.open("ab") as log:
+            self._ordered = None if launcher is None else launcher.order(command, spec.folder, environment, log)
+        self.process: NodeProcess | None = self._spawn() if self._ordered is None else None
+
+    def confirm(self) -> NodeProcess:
+        """Waits until the process exists."""
+        if self.process is None:
+            assert self._ordered is not None
+            forked = self._ordered.confirm()
+            if forked is None:
+                self.process = self._spawn()
+            else:
+                self.process = NodeProcess(self._spec, forked, ProcessIdentity(forked.pid, forked.start_time))
+        return self.process
+
+    def abandon(self) -> None:
+        """If the process does not exist yet, it never will. Otherwise it goes on, and nobody hears that it is ready."""
+        if self.process is not None and self.process.popen.stdout is not None:
+            self.process.popen.stdout.close()
+        elif self._ordered is not None:
+            self._ordered.abandon()
+
+    def _spawn(self) -> NodeProcess:
+        with self._spec.log_path.open("ab") as log:
+            popen = subprocess.Popen(
+                self._command,
+                cwd=self._spec.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                env=self._environment,
+                start_new_session=True,  # Ctrl-C and a closed terminal only affect the program that started it
+            )
+        # The pid of a child process is not reused before it is waited for, so this is its own start time. It is empty
+        # if the process has already ended.
+        return NodeProcess(self._spec, popen, ProcessIdentity(popen.pid, process_start_time(popen.pid) or ""))
 
 
 def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: OnProgress | None = None) -> None:
@@ -137,7 +161,7 @@ def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: 
     received: dict[int, bytes] = {}
     with selectors.DefaultSelector() as selector:
         for node in nodes:
-            assert node.popen.stdout is not None  # for mypy: spawn_node always creates the pipe
+            assert node.popen.stdout is not None  # for mypy: NodeOrder always creates the pipe
             selector.register(node.popen.stdout, selectors.EVENT_READ, node)
         while selector.get_map():
             events = selector.select(max(0.0, deadline - monotonic()))

@@ -4,6 +4,9 @@ Most of the processor time of a node's start goes into importing its modules. Th
 nodes of a cluster, and the nodes share the memory. LocalCluster and `klamm up` start it (`deploy/machine/launcher.py`)
 and send their orders through the socket DESCRIPTOR. It ends when the other end is closed; its nodes go on.
 
+The first nodes get only what they need to become ready. If more clusters may follow, the launcher then imports what the
+requests of clients need, in small steps between orders, and later nodes have that from the start.
+
 A node must not notice that it is a fork. It gets the session, folder, environment, arguments and files of its order,
 and inherits everything else from the program that started the launcher. What a process draws at random must differ
 between nodes: Python's `random` seeds itself again in a fork, and ids come from the kernel. Only the seed of `hash()`
@@ -22,10 +25,12 @@ import os
 import select
 import socket
 import sys
+from collections.abc import Iterator
 from typing import Final
 
-from ..machine.launch_order import ENDED, REFUSED, STARTED, LaunchOrder, write_status
+from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
+from .dataclass_cache import DataclassCache
 from .shown_arguments import show_arguments
 
 assert sys.platform == "linux"  # for mypy: on other systems no launcher is started
@@ -36,6 +41,8 @@ SERVERS: Final = {
     "klamm.deploy.node": "klamm.deploy.node.combined",
 }
 """The programs of nodes, and what each of them imports when it has read its configuration."""
+AT_FIRST_USE: Final = ("klamm.proto.records.codec", "grpc._channel", "encodings.ascii", "encodings.utf_16_be")
+"""What a broker imports when it serves its first clients, besides the routes of their requests."""
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
 
@@ -49,11 +56,17 @@ class Launcher:
         self._poll = select.poll()  # unlike epoll it has no descriptor, which a fork would inherit
         self._poll.register(owner, select.POLLIN)
         self._nodes: dict[int, tuple[int, int]] = {}  # pid and status pipe, by pidfd
+        self._cache = DataclassCache()
+        self._cache.install()
+        self._steps_ahead: Iterator[object] | None = None
 
     def run(self) -> LaunchOrder | None:
         """Returns None when there are no more orders. In each forked process it returns the order for it."""
         while True:
-            for descriptor, _ in self._poll.poll():
+            events = self._poll.poll(None if self._steps_ahead is None else 0)
+            if not events:
+                self._take_step_ahead()
+            for descriptor, _ in events:
                 if descriptor in self._nodes:
                     self._collect(descriptor)
                     continue
@@ -63,12 +76,24 @@ class Launcher:
                     return None
                 if received is None:
                     return None
+                if received == IMPORT_AHEAD:
+                    self._steps_ahead = self._steps_ahead or import_ahead()
+                    continue
                 order, (stdout, stderr, status_fd) = received
                 if self._fork(order, status_fd):
                     _become(order, stdout, stderr, status_fd)
                     return order
                 os.close(stdout)
                 os.close(stderr)
+                self._cache.save()
+
+    def _take_step_ahead(self) -> None:
+        assert self._steps_ahead is not None
+        try:
+            next(self._steps_ahead)
+        except Exception:  # noqa: BLE001 - the end of the steps, or an error that the node shows if it needs the module
+            self._steps_ahead = None
+            self._cache.save()
 
     def _fork(self, order: LaunchOrder, status_fd: int) -> bool:
         """Returns True in the new process, and False in this one."""
@@ -122,7 +147,7 @@ def main() -> int:
 
 
 def import_program(name: str) -> None:
-    """Imports what a node imports until it has answered its first client."""
+    """Imports what a node imports until it is ready."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as node_main.py does before it imports gRPC
     with contextlib.suppress(ImportError):
         importlib.import_module("uvloop")
@@ -130,10 +155,16 @@ def import_program(name: str) -> None:
     importlib.import_module(f"{name}.__main__")
     if name in SERVERS:
         importlib.import_module(SERVERS[name])
-        if name != "klamm.controller":
-            from ...broker.kafka.route import import_first_routes
+        importlib.import_module("grpc._utilities")  # gRPC imports it for the first service
 
-            import_first_routes()
+
+def import_ahead() -> Iterator[object]:
+    """Imports what a broker would import for its first clients, a few milliseconds of it in each step."""
+    if SERVERS["klamm.broker"] in sys.modules:
+        from ...broker.kafka.route import usual_routes
+
+        yield from map(importlib.import_module, AT_FIRST_USE)
+        yield from usual_routes()
 
 
 def _become(order: LaunchOrder, stdout: int, stderr: int, status_fd: int) -> None:
@@ -143,8 +174,9 @@ def _become(order: LaunchOrder, stdout: int, stderr: int, status_fd: int) -> Non
     os.dup2(stderr, 2)
     os.close(stdout)
     os.close(stderr)
-    os.environ.clear()
-    os.environ.update(order.environment)
+    for name in os.environ.keys() - order.environment.keys():
+        del os.environ[name]
+    os.environ.update(order.environment.items() - os.environ.items())
     if not show_arguments(order.command, order.environment):
         os._exit(1)
     os.chdir(order.folder)

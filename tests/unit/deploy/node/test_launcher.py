@@ -26,9 +26,10 @@ sys.exit(launcher.main())
 """
 HOLDS_DICE = """
 import gc, importlib, os, random
-from klamm.deploy.node.launcher import import_program, SERVERS
+from klamm.deploy.node.launcher import import_ahead, import_program, SERVERS
 for program in SERVERS:
     import_program(program)
+assert list(import_ahead())
 print(len(os.listdir("/proc/self/task")), *(
     one for one in gc.get_objects() if type(one) is random.Random and one is not random._inst
 ))
