@@ -29,6 +29,7 @@ from contract.access_by_request.row import (
 from harness.kafka_client import KafkaClient, decode_response
 from harness.kafka_handlers import request_of
 from klamm.client.network.scram import ScramLogin
+from klamm.proto.errors import ErrorCode
 
 _CONNECTIONS_MAX: Final = 20
 """At a time. Each of them costs a login."""
@@ -122,6 +123,8 @@ async def _read(client: KafkaClient, row: Row) -> str:
     else:
         response = decode_response(api, version, body)
         errors = set(errors_in(response))
+    if api == "metadata" and not row.has_topic:  # the topic is created; a race decides whether this response has it
+        errors.discard(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     if errors:
         return names_of(errors)
     return LEFT_OUT if row.lists and row.name not in str(response) else ANSWERED
