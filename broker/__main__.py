@@ -6,6 +6,7 @@ import argparse
 import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 
 from ..proto.operating_system import USE_WSL
 
@@ -23,17 +24,21 @@ from .log.errors import LogDirectoryError
 from .workers.errors import WorkerError
 
 LOG_DIR_LOST_HELP = "start with an empty log directory, even if the lost one held the last copy of some records"
+TESTING_HELP = "only for test clusters: take faults and commands from the control server at this Unix socket"
 
 
 def main() -> int:
     """Runs the broker; returns the exit code."""
     parser = argument_parser("klamm.broker", "Run a Klamm broker.")
     parser.add_argument("--log-dir-lost", action="store_true", help=LOG_DIR_LOST_HELP)
+    parser.add_argument("--testing", type=Path, metavar="SOCKET", help=TESTING_HELP)
     parser.add_argument("--worker", type=int, help=argparse.SUPPRESS)  # a broker starts its workers with it
     given = parser.parse_args()
     if given.worker is not None:
         return _run_worker(given)
-    return run_process("broker", given, BrokerConfig.load, partial(run, log_dir_lost=given.log_dir_lost))
+    return run_process(
+        "broker", given, BrokerConfig.load, partial(run, log_dir_lost=given.log_dir_lost, testing=given.testing)
+    )
 
 
 def _run_worker(given: argparse.Namespace) -> int:
@@ -44,7 +49,12 @@ def _run_worker(given: argparse.Namespace) -> int:
         "broker",
         given,
         lambda _: BrokerConfig.from_properties(orders.properties).of_worker(BrokerId(given.worker)),
-        partial(run, log_dir_lost=given.log_dir_lost, may_register=orders.wait_until_allowed_to_register),
+        partial(
+            run,
+            log_dir_lost=given.log_dir_lost,
+            testing=given.testing,
+            may_register=orders.wait_until_allowed_to_register,
+        ),
     )
 
 
@@ -65,6 +75,7 @@ async def run(
     config: BrokerConfig,
     *,
     log_dir_lost: bool = False,
+    testing: Path | None = None,
     on_ready: Callable[[], None] | None = None,
     may_register: Callable[[], Awaitable[object]] | None = None,
 ) -> int:
@@ -79,6 +90,7 @@ async def run(
         on_waiting=report_waiting,
         log_dir_lost=log_dir_lost,
         may_register=may_register,
+        testing=testing,
     )
     return await serve("broker", config, server, exit_code_of, failure_event="broker_failed", on_ready=on_ready)
 

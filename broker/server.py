@@ -21,7 +21,8 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, NamedTuple
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import grpc.aio
 
@@ -52,6 +53,7 @@ from .groups.coordinator import GroupCoordinator
 from .kafka.context import BrokerContext, fetch_sessions
 from .kafka.listener import KafkaListener
 from .kafka.new_topics import NewTopics
+from .kafka.route import Routes, plain_routes
 from .log.folder.claim import FolderClaim
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import LogManager, OnProgress
@@ -83,6 +85,9 @@ from .security.client_quotas import ClientQuotas
 from .transactions.subsystem import TransactionSubsystem
 from .workers.processes import Workers
 from .workers.readiness import why_workers_are_missing
+
+if TYPE_CHECKING:
+    from .testing.agent import Agent
 
 logger = logging.getLogger(__name__)
 
@@ -123,6 +128,7 @@ class BrokerServer:
         on_waiting: Callable[[str], None] = lambda _: None,
         log_dir_lost: bool = False,
         may_register: Callable[[], Awaitable[object]] | None = None,
+        testing: Path | None = None,
     ) -> None:
         """Prepares a broker; `start` starts it.
 
@@ -132,6 +138,7 @@ class BrokerServer:
         :param on_waiting: called with the reason if the start has to wait for the operator.
         :param log_dir_lost: the log folder that this broker had before is gone for good.
         :param may_register: for a worker: awaited when its logs are loaded, before it registers.
+        :param testing: the socket of the control server, for a broker of a test cluster.
         """
         self._config = config
         self._file_system = file_system or RealFileSystem()
@@ -140,7 +147,13 @@ class BrokerServer:
         self._on_waiting = on_waiting
         self._log_dir_lost = log_dir_lost
         self._may_register = may_register
-        self._workers = Workers(config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost)
+        self._workers = Workers(
+            config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost, testing=testing
+        )
+        self._agent: Agent | None = None
+        self._routes: Callable[[int], Routes] = plain_routes
+        if testing is not None:
+            self._prepare_testing(testing)
         self._left_logs_open = False
         self._clock = ConfirmedClock(SystemClock(), settle_ms=config.retention_check_interval_ms)
         self._stop = asyncio.Event()
@@ -160,6 +173,14 @@ class BrokerServer:
         self._for_nodes: grpc.aio.Server | None = None  # None: other brokers connect to the port for clients
         self._nodes_port = 0
 
+    def _prepare_testing(self, control_socket: Path) -> None:
+        """No other broker imports these modules."""
+        from .testing.agent import Agent
+        from .testing.kafka_routes import RoutesWithFaults
+
+        self._agent = Agent(self._config.node_id, control_socket)
+        self._routes = partial(RoutesWithFaults, self._agent)
+
     async def start(self) -> ServingAt:
         """Starts the broker, and returns the addresses that it listens on.
 
@@ -173,7 +194,7 @@ class BrokerServer:
         claim = self.claim_folder()
         self._hold_grpc_ports()
         if config.kafka is not None:
-            self._kafka = KafkaListener(config.kafka)
+            self._kafka = KafkaListener(config.kafka, self._routes)
             self._kafka_ports = self._kafka.bind()
         self._controller = ControllerClient(config.controllers, self._clock, config.network, config.node_id)
         self._controller.on_behind = lambda: None if self._serving else self._on_waiting(CONTROLLERS_BEHIND)
@@ -201,6 +222,8 @@ class BrokerServer:
         self._has_services = True
         await self._join_cluster(port)
         self._workers.let_register(self._metadata.image)
+        if self._agent is not None:
+            await self._agent.start()
         if self._for_nodes is not None:
             await self._for_nodes.start()
         await self._grpc.start()
@@ -691,6 +714,8 @@ class BrokerServer:
             if self._for_nodes is not None:
                 await self._for_nodes.stop(STOP_GRACE_SECONDS)
             await self._transactions.close()
+        if self._agent is not None:
+            await self._agent.stop()
         with _logged_if_slow("heartbeats"):
             self._stall_watch.stop()
             await self._lifecycle.stop()

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
 from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
 from ..proto.transport.node_network import TCP
+from .control.server import ControlServer
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
@@ -80,6 +81,7 @@ class LocalCluster:
         combined: bool = False,
         over_tcp: bool = False,
         secure: bool = False,
+        testing: bool = False,
         host: str = "127.0.0.1",
         command: Command = node_command,
     ) -> None:
@@ -96,6 +98,8 @@ class LocalCluster:
         ports, as nodes on several machines do: anybody on this machine can then pose as a node.
 
         With `secure`, clients need TLS and a login, and may do only what they are allowed to. See `client_settings`.
+
+        With `testing`, the brokers record the requests of clients and take faults. See `control`.
         """
         check_operating_system()
         if brokers < 0 or controllers < 1:
@@ -131,7 +135,9 @@ class LocalCluster:
             combined=combined,
             network=TCP if over_tcp else local_network(folder),
             secure=secure,
+            testing=testing,
         )
+        self._control = ControlServer(self._layout.control_socket) if testing else None
         self._processes = ClusterProcesses(
             self._layout,
             command=command,
@@ -209,6 +215,16 @@ class LocalCluster:
         return self._closed
 
     @property
+    def control(self) -> ControlServer:
+        """Aims faults at requests, and keeps the requests that the brokers have seen.
+
+        :raises ClusterStateError: the cluster was not created with `testing=True`
+        """
+        if self._control is None:
+            raise ClusterStateError("faults, requests and moved time need a cluster that has testing=True")
+        return self._control
+
+    @property
     def observer(self) -> ClusterObserver:
         """Asks the nodes about their state, over gRPC."""
         if self._observer is None:
@@ -234,6 +250,7 @@ class LocalCluster:
             self._use_of_launcher.enter_context(LAUNCHER.use())
         self._layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
+            self._start_control()
             down = [spec for spec in self._layout.nodes if self._processes.state(spec) is ProcessState.DOWN]
             orders = self._processes.order(down)
             observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
@@ -278,6 +295,8 @@ class LocalCluster:
         self._closed = True
         self._forget_connections()
         self._processes.kill_all()
+        if self._control is not None:
+            self._control.close()
         self._use_of_launcher.close()
         for reservation in self._reservations:
             reservation.close()
@@ -334,6 +353,7 @@ class LocalCluster:
         """
         spec = self._layout.node(node)
         self._forget(spec)
+        self._start_control()
         self._processes.await_ready(
             self._processes.spawn([spec], [LOG_DIR_LOST] if log_dir_lost else ()), timeout_s=timeout_s
         )
@@ -446,6 +466,10 @@ class LocalCluster:
         assert self._reaper is not None and self._reaper.stdin is not None  # start() has created it
         self._reaper.stdin.write(f"{node.identity.pid} {node.identity.start_time}\n".encode())
         self._reaper.stdin.flush()
+
+    def _start_control(self) -> None:
+        if self._control is not None:
+            self._control.start()  # again after `stop`, which removes all sockets
 
     def _forget(self, spec: NodeSpec) -> None:
         for each in self._layout.in_process_of(spec):

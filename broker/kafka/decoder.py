@@ -91,10 +91,10 @@ def _read_tags(reader: WireReader, tagged: dict[int, tuple[str, Read]], values: 
 
 
 def _field_reader(field: dataclasses.Field[Any]) -> Read:
-    kind, nullable = _without_none(field.type)
+    kind, nullable = without_none(field.type)
     is_array = get_origin(kind) is tuple
     if is_array:
-        kind, _ = _without_none(get_args(kind)[0])
+        kind, _ = without_none(get_args(kind)[0])
     if dataclasses.is_dataclass(kind):
         read = _entity_reader(kind)  # type: ignore[arg-type]
         if nullable and not is_array:
@@ -105,7 +105,7 @@ def _field_reader(field: dataclasses.Field[Any]) -> Read:
     return _array_reader(read, nullable) if is_array else read
 
 
-def _without_none(kind: Any) -> tuple[Any, bool]:
+def without_none(kind: Any) -> tuple[Any, bool]:
     """The type, and whether it may be None."""
     parts = get_args(kind)
     if NoneType not in parts:

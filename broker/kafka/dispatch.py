@@ -87,6 +87,7 @@ class Dispatcher:
         "_library",
         "_listener_name",
         "_opened_ms",
+        "_routes",
         "_software",
         "client",
     )
@@ -96,6 +97,7 @@ class Dispatcher:
         self._broker = listener.broker
         self._listener_name = listener.name
         self._connection_id = connection_id
+        self._routes = listener.routes(connection_id)
         self._client_host = f"/{address}"
         self._opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None
@@ -128,7 +130,7 @@ class Dispatcher:
             route, context, position = last.route, last.context, last.position
         else:
             try:
-                found = _find_route_or_respond(key, version, correlation_id, connection)
+                found = _find_route_or_respond(self._routes.find, key, version, correlation_id, connection)
             except UnservedVersionError as error:
                 if not 0 <= version < APIS[key].min_version:
                     raise
@@ -159,10 +161,11 @@ class Dispatcher:
     ) -> None:
         """Like `dispatch`, with the login's own handler. That returns an encoded response, or an awaitable of one."""
         key, version, correlation_id = HEADER.unpack_from(frame)
-        route = _find_route_or_respond(key, version, correlation_id, connection)
+        route = _find_route_or_respond(find_route, key, version, correlation_id, connection)
         if route is not None:
             begun = perf_counter()
-            self._deliver(connection, correlation_id, route, handle(route, frame), len(frame), begun)
+            result = self._routes.log_in(route, frame, handle)
+            self._deliver(connection, correlation_id, route, result, len(frame), begun)
 
     def dispatch_bare_token(self, frame: bytearray, connection: Responder, response: Deferred) -> None:
         """Counts a token without a request around it (SaslHandshake version 0) as a SaslAuthenticate request."""
@@ -243,11 +246,13 @@ def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
     return client_id, cursor
 
 
-def _find_route_or_respond(key: int, version: int, correlation_id: int, connection: Responder) -> Route | None:
+def _find_route_or_respond(
+    find: Callable[[int, int], Route], key: int, version: int, correlation_id: int, connection: Responder
+) -> Route | None:
     """Like `find_route`. ApiVersions in an unsupported version has no route, but gets a response: the supported
     versions, in version 0 (KIP-511)."""
     try:
-        return find_route(key, version)
+        return find(key, version)
     except UnservedVersionError:
         if key != API_VERSIONS_KEY:
             raise

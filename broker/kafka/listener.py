@@ -22,6 +22,7 @@ from .connection_limits import ConnectionLimits
 from .context import BrokerContext
 from .framing import SHARED_BUFFER_BYTES, FrameReader
 from .listener_context import ListenerContext, SaslContext
+from .route import Routes, plain_routes
 from .tls_acceptor import TlsAcceptor
 from .unauthenticated_limits import UnauthenticatedLimits
 
@@ -36,7 +37,7 @@ class _Server(Protocol):
 class KafkaListener:
     """All listeners of one broker. Lives on one event loop. Call `bind`, then `serve`, then `stop`."""
 
-    def __init__(self, config: KafkaConfig) -> None:
+    def __init__(self, config: KafkaConfig, routes: Callable[[int], Routes] = plain_routes) -> None:
         """:raises KafkaConfigurationError: the certificates of a listener cannot be used."""
         self.limits: Final = ConnectionLimits(config)
         self.unauthenticated: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)
@@ -44,6 +45,7 @@ class KafkaListener:
         self.handshakes: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)
         self.broker: BrokerContext
         self._config = config
+        self._routes = routes
         self._read_buffer = memoryview(bytearray(SHARED_BUFFER_BYTES))
         self._tls = {each.name: _tls_context(each) for each in config.listeners}
         self._sockets: dict[str, list[socket.socket]] = {}
@@ -88,10 +90,12 @@ class KafkaListener:
         """Makes the connections of one listener."""
         settings, rules = config.security.sasl, config.security.principal_rules
         if settings is None:
-            return partial(self._new_connection, ListenerContext(broker, self.limits, config.name, rules))
+            return partial(
+                self._new_connection, ListenerContext(broker, self.limits, config.name, rules, routes=self._routes)
+            )
         mechanisms = Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth)
         sasl = SaslContext(settings, mechanisms, self.unauthenticated, self._config.request_bytes_max)
-        context = ListenerContext(broker, self.limits, config.name, rules, sasl)
+        context = ListenerContext(broker, self.limits, config.name, rules, sasl, self._routes)
         return partial(self._new_connection, context)
 
     def _new_connection(self, context: ListenerContext) -> Connection:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from ..security.principal_rules import DEFAULT_RULES, PrincipalRule
@@ -9,6 +10,7 @@ from ..security.sasl.config import SaslConfig
 from ..security.sasl.mechanisms import Mechanisms
 from .connection_limits import ConnectionLimits
 from .context import BrokerContext
+from .route import Routes, plain_routes
 from .unauthenticated_limits import UnauthenticatedLimits
 
 
@@ -31,3 +33,4 @@ class ListenerContext:
     name: str  # clients are told the addresses that brokers have under this name
     principal_rules: tuple[PrincipalRule, ...] = DEFAULT_RULES
     sasl: SaslContext | None = None
+    routes: Callable[[int], Routes] = plain_routes  # called with the id of each new connection

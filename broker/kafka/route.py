@@ -96,6 +96,25 @@ def find_route(key: int, version: int) -> Route:
     )
 
 
+class Routes:
+    """Where one connection finds its handlers. A broker of a test cluster wraps them (`broker/testing/`)."""
+
+    __slots__ = ()
+
+    def find(self, key: int, version: int) -> Route:
+        """See `find_route`."""
+        return find_route(key, version)
+
+    def log_in(self, route: Route, frame: bytearray, handle: Callable[[Route, bytearray], Any]) -> Any:
+        """Calls the handler of a request that belongs to a login."""
+        return handle(route, frame)
+
+
+def plain_routes(connection_id: int) -> Routes:
+    """The handlers as they are."""
+    return Routes()
+
+
 def usual_routes() -> Iterator[Route]:
     """Imports the routes that most tests need, one in each step."""
     for api in APIS.values():

@@ -107,10 +107,10 @@ class _Meter:
         if not pause_ms:
             return parts
         self._connection.throttle(pause_ms)
-        return None if parts is None else _with_throttle_time(self._route, parts, pause_ms)
+        return None if parts is None else with_throttle_time(self._route, parts, pause_ms)
 
 
-def _with_throttle_time(route: Route, parts: Parts, pause_ms: int) -> Parts:
+def with_throttle_time(route: Route, parts: Parts, pause_ms: int) -> Parts:
     """Replaces the zero that handlers write."""
     throttle_time = _MS.pack(min(pause_ms, 2**31 - 1))
     changed: list[Buffer] = list(parts)

@@ -17,6 +17,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from ...cluster.features import WORKERS_LEVEL
@@ -41,12 +42,14 @@ class Workers:
         on_end: Callable[[], None],
         *,
         log_dir_lost: bool = False,
+        testing: Path | None = None,
     ) -> None:
         """`properties` are the broker's settings. `on_end` is called when a worker has ended."""
         self._ids = worker_ids
         self._properties = properties
         self._on_end = on_end
-        self._log_dir_lost = log_dir_lost
+        self._options = ["--log-dir-lost"] if log_dir_lost else []
+        self._options += [] if testing is None else ["--testing", str(testing)]
         self._running: dict[BrokerId, subprocess.Popen[bytes]] = {}
         self._starting = set(worker_ids)
         self._changed = asyncio.Event()
@@ -65,7 +68,7 @@ class Workers:
         level = logging.getLevelName(logging.getLogger().level)
         for worker_id in self._ids:
             command = [sys.executable, "-P", "-m", "klamm.broker", "--config", "-", "--worker", str(worker_id)]
-            command += ["--log-level", level, *(["--log-dir-lost"] if self._log_dir_lost else [])]
+            command += ["--log-level", level, *self._options]
             # In a session of its own, Ctrl-C on a terminal reaches only the broker, which passes it on.
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
             self._running[worker_id] = process

@@ -123,7 +123,9 @@ class ClusterProcesses:
     def _command_of(self, spec: NodeSpec) -> Sequence[str]:
         new_quorum = (spec.role == CONTROLLER or spec.is_combined) and not is_formed(self._layout.folder)
         users = first_user_options(self._layout.folder) if new_quorum and self._layout.is_secure else ()
-        return [*self._command(spec, new_quorum=new_quorum), *users]
+        has_broker = spec.role != CONTROLLER or spec.is_combined
+        testing = ("--testing", str(self._layout.control_socket)) if has_broker and self._layout.is_testing else ()
+        return [*self._command(spec, new_quorum=new_quorum), *users, *testing]
 
     def await_ready(
         self, started: Sequence[NodeProcess], *, timeout_s: float, on_progress: OnProgress | None = None

@@ -111,6 +111,12 @@ class ClusterLayout:
     racks: tuple[str, ...] = ()
     network: NodeNetwork = TCP  # the way from node to node
     is_secure: bool = False  # clients need TLS and a login (security_files.py)
+    is_testing: bool = False  # the brokers take faults and commands from a control server
+
+    @property
+    def control_socket(self) -> Path:
+        """Where the brokers of a test cluster find the control server. Only the cluster's user can reach it."""
+        return (self.network.socket_dir or _socket_dir(self.folder)) / "kit"
 
     @property
     def controllers(self) -> tuple[NodeSpec, ...]:
@@ -228,13 +234,17 @@ def local_network(folder: Path) -> NodeNetwork:
 
     They are in the folder itself, unless its path is too long for them.
     """
+    return NodeNetwork(_socket_dir(folder))
+
+
+def _socket_dir(folder: Path) -> Path:
     inside = folder.absolute() / "sockets"
     fits = len(os.fsencode(inside)) + len("/65535") <= PATH_BYTES_MAX
     # Each process has a directory in it. Older versions had none, and their running clusters stay where they are.
     if directory_of(inside, _LONG_PROCESS) != inside or (fits and inside.is_dir()):
-        return NodeNetwork(inside)
+        return inside
     name = hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:16]
-    return NodeNetwork(Path(tempfile.gettempdir()) / f"klamm-sockets-{os.geteuid()}-{name}")
+    return Path(tempfile.gettempdir()) / f"klamm-sockets-{os.geteuid()}-{name}"
 
 
 def check_folder(folder: Path) -> None:
@@ -288,6 +298,7 @@ def lay_out(
     combined: bool = False,
     network: NodeNetwork = TCP,
     secure: bool = False,
+    testing: bool = False,
 ) -> ClusterLayout:
     """Returns a layout with one node per port. There must be a Kafka port for each broker, or none at all.
 
@@ -339,6 +350,7 @@ def lay_out(
         tuple(racks),
         network,
         secure,
+        testing,
     )
 
 

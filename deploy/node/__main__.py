@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 
 from ...proto.operating_system import USE_WSL
 
@@ -32,10 +33,13 @@ def main() -> int:
         help="only for the first start of a new quorum: format the data folder of the controller if it is empty",
     )
     parser.add_argument("--log-dir-lost", action="store_true", help=broker.LOG_DIR_LOST_HELP)
+    parser.add_argument("--testing", type=Path, metavar="SOCKET", help=broker.TESTING_HELP)
     first_users.add_option(parser)
     given = parser.parse_args()
     users = first_users.parse_users(parser, given.add_scram)
-    run = partial(run_node, new_quorum=given.new_quorum, users=users, log_dir_lost=given.log_dir_lost)
+    run = partial(
+        run_node, new_quorum=given.new_quorum, users=users, log_dir_lost=given.log_dir_lost, testing=given.testing
+    )
     return run_process("node", given, CombinedConfig.load, run)
 
 
@@ -50,13 +54,14 @@ async def run_node(
     new_quorum: bool = False,
     users: Sequence[ScramCredential] = (),
     log_dir_lost: bool = False,
+    testing: Path | None = None,
     on_ready: Callable[[], None] | None = None,
 ) -> int:
     """Runs the node on this loop; returns the exit code."""
     from .combined import CombinedNode
 
     keep_freed_memory()
-    node = CombinedNode(config, new_quorum=new_quorum, first_users=users, log_dir_lost=log_dir_lost)
+    node = CombinedNode(config, new_quorum=new_quorum, first_users=users, log_dir_lost=log_dir_lost, testing=testing)
     return await serve("node", config, node, exit_code_of, failure_event="node_failed", on_ready=on_ready)
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from ...broker.server import BrokerServer, ServingAt
@@ -61,10 +62,11 @@ class CombinedNode:
         new_quorum: bool = False,
         first_users: Sequence[ScramCredential] = (),
         log_dir_lost: bool = False,
+        testing: Path | None = None,
         disks: Disks | None = None,
     ) -> None:
         """`new_quorum` and `first_users` are for the first start of a new quorum, see ControllerServer.
-        `log_dir_lost` is that of BrokerServer. `disks` are for simulations.
+        `log_dir_lost` and `testing` are those of BrokerServer. `disks` are for simulations.
         """
         self._config = config
         self._new_quorum = new_quorum
@@ -79,6 +81,7 @@ class CombinedNode:
             on_progress=report_logs_loaded,
             on_waiting=report_waiting,
             log_dir_lost=log_dir_lost,
+            testing=testing,
         )
 
     async def start_or_stop(self) -> NodeServingAt | None:

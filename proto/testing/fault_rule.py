@@ -3,11 +3,27 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, fields
-from typing import Literal
+from typing import Final, Literal, TypedDict
 
+from .api_errors import REQUEST_ERRORS
 from .seen_request import SeenRequest
 
 ActionKind = Literal["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold"]
+_ENDS_BY_ITSELF: Final = frozenset(
+    ["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle"]
+)
+
+
+class RequestFilter(TypedDict, total=False):
+    """What requests can be selected by, apart from their API."""
+
+    topic: str | None
+    partition: int | None
+    group: str | None
+    transactional_id: str | None
+    client: str | None
+    user: str | None
+    broker: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +83,11 @@ class Action:
     """The error is given for the response, not for its partitions."""
     seconds: float | None = None
 
+    @property
+    def holds(self) -> bool:
+        """True if the broker keeps the request until the control server releases or drops it."""
+        return self.kind not in _ENDS_BY_ITSELF
+
     def hits_response(self, api: str) -> bool:
         """True if the broker does the work before this happens. A refused fetch has no work that could be done."""
         if self.kind == "error" and api == "Fetch":
@@ -84,6 +105,15 @@ class FaultRule:
 
     selector: Selector
     action: Action
+
+    @property
+    def fails_whole_response(self) -> bool:
+        """For `error`: it was asked for, or the error is one that is never about a partition."""
+        return self.action.whole_response or self.action.error in REQUEST_ERRORS
+
+    def fails(self, topic: str | None, partition: int | None) -> bool:
+        """For `error`: True if this part of a request gets it."""
+        return self.fails_whole_response or self.selector.selects(topic, partition)
 
     def as_code(self) -> str:
         """The line that adds this fault in a test, such as `klamm.on("Produce", nth=2).lose_response()`."""

@@ -50,7 +50,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     session = broker.fetch_sessions.context(request, version, broker.clock.monotonic_ms(), context.client.principal)
     if session.error:
         return write_response(context, request, *session.response(()))
-    fetch, unknown = _fetch_of(session.partitions, request, context)
+    fetch, unknown = fetch_of(session.partitions, request, context)
     partitions = context.partitions
     outcomes = partitions.read(fetch)
     waiting = None if unknown or NOT_READABLE in outcomes else partitions.wait_for_records(fetch, outcomes)
@@ -74,7 +74,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     return Deferred(waiting, read_again)
 
 
-def _fetch_of(
+def fetch_of(
     wanted: Sequence[FetchPartition], request: FetchRequest, context: RequestContext
 ) -> tuple[Fetch, Mapping[int, FetchOutcome]]:
     """What to read, and the outcomes of the partitions with an unknown topic id by their places in `wanted`."""

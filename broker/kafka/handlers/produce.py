@@ -167,13 +167,13 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     version = context.api_version
     one = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
     if one is None:
-        return _handle_any(frame, read_request(frame, position, version), context)
+        return handle_any(frame, read_request(frame, position, version), context)
     # A short way for one well-formed batch outside of transactions. It must come to the same result as the long one.
     transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
     if topic_id is not None:
         name = context.broker.image().topic_names.get(topic_id, "")
     if transactional_id is not None or not name or _validate_batch(frame, start, end, version, None) is not None:
-        return _handle_any(frame, _request_of(one), context)
+        return handle_any(frame, _request_of(one), context)
     batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
     partitions = context.partitions
     outcomes, admitted = partitions.append(batches, acks, timeout_ms, None, context.client_id == ADMIN_CLIENT_ID)
@@ -182,7 +182,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     return Deferred(outcomes, partial(_respond_to_one, context, one, name), partitions.holds(admitted))
 
 
-def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
+def handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
     version = context.api_version
     topic_names = context.broker.image().topic_names if version >= TOPIC_IDS else {}
     view = memoryview(frame)
@@ -220,6 +220,13 @@ def _handle_any(frame: bytearray, request: Request, context: RequestContext) -> 
 
 def _transaction_of(transactional_id: str, version: int) -> ProducerTransaction:
     return ProducerTransaction(transactional_id, version >= ADDS_PARTITIONS, version >= KNOWS_ABORTABLE)
+
+
+def name_of(topic: Topic, context: RequestContext) -> str:
+    """The name of a topic that a request gives by name or by id; "" if this broker does not know the id."""
+    if topic.topic_id is None:
+        return topic.name
+    return context.broker.image().topic_names.get(topic.topic_id) or _name_of_replicas(topic, context)
 
 
 def _name_of_replicas(topic: Topic, context: RequestContext) -> str:

@@ -183,6 +183,16 @@ class FetchSessions:
         wanted = [cached.wanted for cached in session.partitions.values()]
         return FetchContext(wanted, lambda answered: _incremental(session, expected, answered))
 
+    def wanted(self, request: FetchRequest, owner: str = "") -> Sequence[FetchPartition]:
+        """The partitions that a request is for, with those that only its session names. Changes nothing."""
+        session = self._owned(request.session_id, owner)
+        if session is None or request.session_epoch != session.epoch:
+            return request.partitions
+        copy = FetchSession(NO_SESSION, session.uses_topic_ids, 0)
+        copy.partitions = {key: CachedPartition(cached.wanted) for key, cached in session.partitions.items()}
+        copy.update(request)
+        return [cached.wanted for cached in copy.partitions.values()]
+
     def _owned(self, session_id: int, owner: str) -> FetchSession | None:
         session = self._sessions.get(session_id)
         return session if session is not None and session.owner == owner else None

@@ -20,7 +20,7 @@ from klamm.broker.kafka.connection import Connection
 from klamm.broker.kafka.messages import class_name, response_schema
 from klamm.broker.kafka.route import find_route
 from klamm.broker.kafka.table import APIS
-from klamm.broker.kafka.throttling import _with_throttle_time, metered
+from klamm.broker.kafka.throttling import metered, with_throttle_time
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.cluster.security.quotas import IP, USER, QuotaEntity, entity_parts
 from klamm.proto.command_pb2 import AlterClientQuotasCommand, Command
@@ -171,7 +171,7 @@ def test_the_throttle_time_is_put_into_every_response_that_has_one(name: str) ->
         if name == "produce" and "node_endpoints" in kind.__dataclass_fields__:
             response = replace(response, node_endpoints=())
         encoded = encode(response)
-        stamped = b"".join(_with_throttle_time(find_route(api.key, version), (encoded,), 1234))
+        stamped = b"".join(with_throttle_time(find_route(api.key, version), (encoded,), 1234))
         header = b"\0" if kind.__flexible__ else b""
         assert decode_response(name, version, header + stamped) == replace(
             response, throttle_time=timedelta(milliseconds=1234)

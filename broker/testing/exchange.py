@@ -1,0 +1,226 @@
+"""The way of one request through a broker of a test cluster: faults before the work, the work, faults after it.
+
+Requests of one stream begin their work in order, so no batch overtakes one that a fault keeps waiting. They are
+answered in order too. When a fault closes the connection, the responses ahead of it are sent first, and requests behind
+it that have not begun are lost with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+
+from ...proto.testing.fault_rule import FaultRule
+from ...proto.testing.seen_request import Outcome, SeenRequest
+from .call import Call, ConnectionCut, Response
+
+if TYPE_CHECKING:
+    from .agent import Agent
+
+
+class ActiveFault:
+    """A fault that the control server has not removed yet."""
+
+    def __init__(self, fault_id: int, rule: FaultRule) -> None:
+        self.id = fault_id
+        self.rule = rule
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def end(self) -> None:
+        """Lets all requests go on that wait because of it."""
+        self.ended.set_result(None)
+
+
+class _Progress(NamedTuple):
+    """What the next request of a stream waits for. A result of False: the connection is being closed."""
+
+    begun: asyncio.Future[bool]
+    answered: asyncio.Future[bool]
+
+
+class Stream:
+    """The requests of one connection."""
+
+    def __init__(self, agent: Agent) -> None:
+        self.agent = agent
+        self.last: _Progress | None = None
+        self.throttle: tuple[ActiveFault, float] | None = None  # no request begins until this time
+
+    def serve(self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
+        """Records the request, and serves it with the faults that hit it. Cancel the result if the client has left.
+
+        The result raises `ConnectionCut` if the connection must be closed, and whatever the call raises.
+        """
+        return Exchange(self, request, call).response
+
+
+class Exchange(Generic[Response]):
+    """One request, until it has ended. That may be after its client has left."""
+
+    def __init__(self, stream: Stream, request: SeenRequest, call: Call[Response]) -> None:
+        loop = asyncio.get_running_loop()
+        self._stream = stream
+        self._agent = stream.agent
+        self._call = call
+        self._ahead = stream.last
+        self._progress = stream.last = _Progress(loop.create_future(), loop.create_future())
+        self._work: asyncio.Future[Response] | None = None
+        self._released: asyncio.Future[bool] | None = None  # the result is True if the request is dropped
+        self._reported: SeenRequest | None = None
+        self._outcome: Outcome = "unanswered"
+        self.is_held = False
+        self.request = request if request.id else replace(request, id=self._agent.new_request_id())
+        self.response: asyncio.Future[Response] = loop.create_future()
+        self.response.add_done_callback(self._cancel_work_if_client_left)
+        self.task = loop.create_task(self._run())
+        self._agent.exchanges[self.request.id] = self
+
+    def report(self) -> None:
+        """Tells the control server about the request as it is now, unless it knows that."""
+        if self._reported is not self.request:
+            self._reported = self.request
+            self._agent.send("seen", self.request)
+
+    def release(self, *, drop: bool) -> None:
+        """Ends a `hold`."""
+        if self._released is not None and not self._released.done():
+            self._released.set_result(drop)
+
+    async def _run(self) -> None:
+        try:
+            response = await self._serve()
+            if not self.response.done():
+                self._outcome = "unanswered" if self.request.acks == 0 else "answered"
+                self.response.set_result(response)
+                _settle(self._progress.answered, True)
+        except Exception as error:  # noqa: BLE001 - the listener decides what it means
+            await self._close_connection(error)
+        finally:
+            self.response.cancel()
+            for each in self._progress:
+                _settle(each, False)
+            answered = time.monotonic() if self._outcome == "answered" else None
+            self.request = replace(self.request, outcome=self._outcome, answered=answered)
+            self.report()
+            del self._agent.exchanges[self.request.id]
+
+    async def _serve(self) -> Response:
+        if self._ahead is not None and not await self._ahead.begun:
+            raise self._lose("request_lost")
+        if self._stream.throttle is not None:
+            await self._wait(*self._stream.throttle)
+        refusal = None
+        for fault in await self._hits(after_work=False):
+            refusal = await self._before_work(fault)
+        response = await self._do_work(refusal)
+        self.request = self._call.describe(self.request, response)
+        done_at = time.monotonic()
+        if refusal is not None:
+            self._reach(refusal)
+        if self._ahead is not None and not await self._ahead.answered:
+            raise self._lose("unanswered" if self.response.cancelled() else "response_lost")
+        if not self.response.done():
+            for fault in await self._hits(after_work=True):
+                response = await self._after_work(fault, response, done_at)
+        return response
+
+    async def _hits(self, *, after_work: bool) -> list[ActiveFault]:
+        faults = [
+            each
+            for each in self._agent.faults_for(self.request, after_work=after_work)
+            if each.rule.action.kind != "error" or self._call.can_fail(each.rule)
+        ]
+        hits = await self._agent.ask(self.request, faults) if faults else []
+        if hits:
+            names = (self.request.fault, *(each.rule.action.as_code() for each in hits))
+            self.request = replace(self.request, fault=", ".join(filter(None, names)))
+        return hits
+
+    async def _do_work(self, refusal: ActiveFault | None) -> Response:
+        work: Awaitable[Response] = self._call.start() if refusal is None else self._call.refuse(refusal.rule)
+        self._work = asyncio.ensure_future(work)
+        _settle(self._progress.begun, True)
+        if not self._work.done():
+            if not self.request.is_routine:
+                self.report()  # the broker may be killed before the work is done
+            if self.response.cancelled():
+                asyncio.get_running_loop().call_soon(self._cancel_work_if_client_left, self.response)
+        return await self._work
+
+    def _cancel_work_if_client_left(self, response: asyncio.Future[Response]) -> None:
+        """As any broker does. But a late request must be done, and the offsets of appended batches must be recorded."""
+        is_needed = self.request.fault is not None or self.request.api == "Produce"
+        if response.cancelled() and self._work is not None and not is_needed:
+            self._work.cancel()
+
+    # --- the actions -----------------------------------------------------------------------------------------
+
+    async def _before_work(self, fault: ActiveFault) -> ActiveFault | None:
+        """Returns the fault if its error takes the place of the work."""
+        action = fault.rule.action
+        if action.kind == "error":
+            return fault
+        self._reach(fault)
+        if action.kind == "delay":
+            await self._wait(fault, self.request.began + (action.seconds or 0))
+        elif action.kind == "late":
+            await self._close_connection(self._lose("unanswered"))
+            await self._wait(fault, time.monotonic() + (action.seconds or 0))
+        elif action.kind == "lose_request" or await self._is_dropped_after_hold(fault):
+            raise self._lose("request_lost")
+        return None
+
+    async def _after_work(self, fault: ActiveFault, response: Response, done_at: float) -> Response:
+        action = fault.rule.action
+        self._reach(fault)
+        if action.kind == "error":
+            response = self._call.with_error(response, fault.rule)
+            self.request = self._call.describe(self.request, response)
+        elif action.kind == "throttle":
+            self._stream.throttle = fault, time.monotonic() + (action.seconds or 0)
+            response = self._call.with_throttle(response, round(1000 * (action.seconds or 0)))
+        elif action.kind == "delay":
+            await self._wait(fault, done_at + (action.seconds or 0))
+        elif action.kind == "no_response":
+            await self._wait(fault, None, self.response)
+            raise self._lose("response_lost")
+        elif action.kind == "lose_response" or await self._is_dropped_after_hold(fault):
+            raise self._lose("response_lost")
+        return response
+
+    def _reach(self, fault: ActiveFault) -> None:
+        self._reported = self.request
+        self._agent.send("reached", fault.id, self.request)
+
+    async def _is_dropped_after_hold(self, fault: ActiveFault) -> bool:
+        released = self._released = asyncio.get_running_loop().create_future()
+        await self._wait(fault, None, released)
+        return released.done() and released.result()
+
+    async def _wait(self, fault: ActiveFault, until: float | None, *others: asyncio.Future[Any]) -> None:
+        """Waits until this time, or until the fault is removed or one of the others is done."""
+        seconds = None if until is None else until - time.monotonic()
+        if seconds is None or seconds > 0:
+            self.is_held = True
+            await asyncio.wait((fault.ended, *others), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            self.is_held = False
+
+    def _lose(self, outcome: Outcome) -> ConnectionCut:
+        self._outcome = outcome
+        return ConnectionCut(f"a test has aimed {self.request.fault or 'a fault'} at it")
+
+    async def _close_connection(self, error: Exception) -> None:
+        _settle(self._progress.begun, False)
+        if self._ahead is not None:
+            await self._ahead.answered
+        if not self.response.done():
+            self.response.set_exception(error)
+        _settle(self._progress.answered, False)
+
+
+def _settle(step: asyncio.Future[bool], goes_on: bool) -> None:
+    if not step.done():
+        step.set_result(goes_on)

@@ -1,0 +1,147 @@
+"""The socket at which the brokers of a test cluster connect, and calls to all of them.
+
+It uses threads and no event loop: a test may run a loop of its own, or stop the clock that a loop would read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import selectors
+import socket
+import threading
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from ...proto.transport.node_network import SocketDirectoryError, make_private
+from ..machine.errors import ClusterStateError, WaitTimeoutError
+from .broker_link import BrokerLink, Reply
+
+LOOK_SECONDS: Final = 0.05
+"""How often a call looks whether the broker that it waits for was paused."""
+REST_SECONDS: Final = 0.02
+"""While nobody waits for a message, they are read this rarely. Each read interrupts the test's own threads."""
+
+
+class BrokerLinks:
+    """`on_message` and `on_lost` are called with `lock` held, each from the thread that reads the broker's link."""
+
+    def __init__(
+        self,
+        path: Path,
+        lock: threading.Condition,
+        on_message: Callable[[BrokerLink, list[Any]], None],
+        on_lost: Callable[[BrokerLink], None],
+        is_urgent: Callable[[], bool],
+    ) -> None:
+        """`is_urgent` says whether messages must be read at once, although no call waits."""
+        self._path = path
+        self._lock = lock
+        self._on_message = on_message
+        self._on_lost = on_lost
+        self._is_urgent = is_urgent
+        self._listener: tuple[socket.socket, threading.Thread] | None = None
+        self._readers: dict[BrokerLink, threading.Thread] = {}
+        self._wake = threading.Condition(lock)
+        self._waiting_calls = 0
+
+    def start(self) -> None:
+        """Listens, unless it does. :raises ClusterStateError: the socket cannot be made"""
+        if self._listener is not None and self._path.is_socket():
+            return
+        self._stop_listening()
+        try:
+            make_private(self._path.parent)
+            self._path.unlink(missing_ok=True)
+            listener = socket.socket(socket.AF_UNIX)
+            with contextlib.ExitStack() as on_failure:
+                on_failure.callback(listener.close)
+                listener.bind(str(self._path))
+                listener.listen()
+                on_failure.pop_all()
+        except (OSError, SocketDirectoryError) as error:
+            raise ClusterStateError(f"cannot listen at {self._path}: {error}") from error
+        stop, stopper = socket.socketpair()
+        thread = threading.Thread(target=self._accept, args=(listener, stop), name="klamm-control", daemon=True)
+        self._listener = stopper, thread
+        thread.start()
+
+    def close(self) -> None:
+        if self._listener is not None:
+            self._stop_listening()
+            self._path.unlink(missing_ok=True)
+            with contextlib.suppress(OSError):  # it may have the sockets of the nodes
+                self._path.parent.rmdir()
+        with self._lock:
+            readers = dict(self._readers)
+            for link in readers:
+                link.hang_up()
+            self._wake.notify_all()
+        for thread in readers.values():
+            thread.join()
+
+    def _stop_listening(self) -> None:
+        if self._listener is not None:
+            (stopper, thread), self._listener = self._listener, None
+            with stopper:
+                stopper.send(b"x")  # closing is not enough if a fork of this process has it open too
+                thread.join()
+
+    def connected(self) -> list[BrokerLink]:
+        """Hold the lock."""
+        return [link for link in self._readers if link.broker_id is not None]
+
+    def wait(self, command: str, replies: Mapping[BrokerLink, Reply], timeout_s: float) -> dict[int, Any]:
+        """Returns the results of the brokers that neither end nor are paused. Do not hold the lock.
+
+        :raises ClusterStateError: the command has failed
+        :raises WaitTimeoutError: a broker has not answered
+        """
+        with self._lock:
+            self._waiting_calls += 1
+            self._wake.notify_all()
+        try:
+            for link, reply in replies.items():
+                _wait_for(link, reply, command, timeout_s)
+        finally:
+            with self._lock:
+                self._waiting_calls -= 1
+        return {link.broker_id or 0: reply.result for link, reply in replies.items() if reply.has_result}
+
+    def _accept(self, listener: socket.socket, stop: socket.socket) -> None:
+        with listener, stop, selectors.DefaultSelector() as selector:
+            selector.register(listener, selectors.EVENT_READ)
+            selector.register(stop, selectors.EVENT_READ)
+            while all(key.fileobj is listener for key, _ in selector.select()):
+                link = BrokerLink(listener.accept()[0])
+                thread = threading.Thread(target=self._read, args=(link,), name="klamm-control-link", daemon=True)
+                with self._lock:
+                    self._readers[link] = thread
+                    thread.start()
+
+    def _read(self, link: BrokerLink) -> None:
+        try:
+            for messages in link.read():
+                with self._lock:
+                    for message in messages:
+                        self._on_message(link, message)
+                    self._lock.notify_all()
+                    if not self._waiting_calls and not self._is_urgent() and self._listener is not None:
+                        self._wake.wait(REST_SECONDS)
+        finally:
+            with self._lock:
+                del self._readers[link]
+                link.close()
+                self._on_lost(link)
+                self._lock.notify_all()
+
+
+def _wait_for(link: BrokerLink, reply: Reply, command: str, timeout_s: float) -> None:
+    for _ in range(max(1, round(timeout_s / LOOK_SECONDS))):
+        if reply.is_over.wait(LOOK_SECONDS):
+            if reply.error is not None:
+                raise ClusterStateError(f"broker {link.broker_id}: {reply.error}")
+            return
+        if link.is_paused:
+            return
+    raise WaitTimeoutError(f"broker {link.broker_id} has not answered the command {command} within {timeout_s:g} s")

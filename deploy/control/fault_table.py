@@ -1,0 +1,122 @@
+"""The faults of a cluster with their counts, and the decision whether a request is hit. No input or output."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from random import Random
+from typing import Final
+
+from ...proto.testing.fault_rule import FaultRule
+from ...proto.testing.seen_request import SeenRequest
+
+_WRITES: Final = frozenset({
+    "Produce", "OffsetCommit", "TxnOffsetCommit", "InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn",
+})  # fmt: skip
+_NOT_DONE: Final = frozenset({
+    "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_ENOUGH_REPLICAS",
+    "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS", "CONCURRENT_TRANSACTIONS",
+})  # fmt: skip
+"""A broker gives these to a write that came too early or to the wrong place. The client sends it again."""
+_SLOWING: Final = frozenset({"delay", "throttle"})
+
+
+@dataclass(frozen=True, slots=True)
+class FaultStatus:
+    """What has become of a fault."""
+
+    id: int
+    rule: FaultRule
+    matched: int
+    """The number of requests that its selector has matched while it had hits left."""
+    hits: int
+    held: tuple[SeenRequest, ...]
+    """The requests that it holds now."""
+    is_removed: bool
+
+    @property
+    def summary(self) -> str:
+        """Such as "1 request matched, 0 hit"."""
+        return f"{self.matched} request{'' if self.matched == 1 else 's'} matched, {self.hits} hit"
+
+
+@dataclass(slots=True)
+class CountedFault:
+    """A fault and its counts."""
+
+    id: int
+    rule: FaultRule
+    random: Random
+    matched: int = 0
+    hits: int = 0
+    reached: int = 0  # the hits that have taken effect, which for some actions is later
+    last_reached: SeenRequest | None = None
+    held: dict[str, SeenRequest] = field(default_factory=dict)
+    is_removed: bool = False
+
+    @property
+    def is_armed(self) -> bool:
+        """True if it has hits left."""
+        times = self.rule.selector.times
+        return not self.is_removed and (times is None or self.hits < times)
+
+    def status(self) -> FaultStatus:
+        return FaultStatus(self.id, self.rule, self.matched, self.hits, tuple(self.held.values()), self.is_removed)
+
+
+class FaultTable:
+    """All faults that were ever added, so that their counts can still be read after they are removed."""
+
+    def __init__(self) -> None:
+        self._faults: dict[int, CountedFault] = {}
+        self.listed: list[CountedFault] = []
+        """Those added since the last `clear`, oldest first."""
+
+    def __getitem__(self, fault_id: int) -> CountedFault:
+        """:raises ValueError: there is none with this id"""
+        if fault_id not in self._faults:
+            raise ValueError(f"there is no fault {fault_id}")
+        return self._faults[fault_id]
+
+    def add(self, rule: FaultRule) -> CountedFault:
+        fault = CountedFault(len(self._faults) + 1, rule, Random(rule.selector.seed))
+        self._faults[fault.id] = fault
+        self.listed.append(fault)
+        return fault
+
+    def remove(self, fault_id: int) -> None:
+        self[fault_id].is_removed = True
+        self[fault_id].held.clear()
+
+    def clear(self) -> None:
+        for each in self.listed:
+            self.remove(each.id)
+        self.listed = []
+
+    def decide(self, fault_ids: Sequence[int], request: SeenRequest) -> list[CountedFault]:
+        """Counts a request for these faults, and returns those that hit it, in the order in which they act.
+
+        Delays and throttles add to the others. Of the others only the oldest hits; the rest wait for the next request.
+        """
+        slowing: list[CountedFault] = []
+        other: list[CountedFault] = []
+        for fault in (self._faults[each] for each in fault_ids):
+            if not fault.is_armed:
+                continue
+            fault.matched += 1
+            selector, is_slowing = fault.rule.selector, fault.rule.action.kind in _SLOWING
+            if fault.matched < selector.nth or (other and not is_slowing) or _was_not_done(fault.rule, request):
+                continue
+            if fault.random.random() < selector.rate:
+                fault.hits += 1
+                (slowing if is_slowing else other).append(fault)
+        return slowing + other
+
+
+def _was_not_done(rule: FaultRule, request: SeenRequest) -> bool:
+    """True if the fault is for work that was done, and none was. Otherwise a test of a lost response would pass by luck
+    whenever the first request meets a topic that is still being created.
+    """
+    if rule.selector.times is None or request.api not in _WRITES or request.error not in _NOT_DONE:
+        return False
+    return all(each.error for each in request.partitions if rule.selector.selects(each.topic, each.partition))

@@ -1,0 +1,63 @@
+"""The requests that the brokers have reported, within bounds. No input or output."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import replace
+from itertools import islice
+from operator import attrgetter
+from typing import Final
+
+from ...proto.testing.seen_request import SeenRequest
+
+REQUESTS_MAX: Final = 50_000
+ROUTINE_REQUESTS_MAX: Final = 5_000
+"""Empty fetches and heartbeats have a limit of their own, so that they never push out what a test asks about."""
+FOLLOWED_MAX: Final = 10_000
+"""How far somebody who follows the requests may fall behind."""
+
+
+class RequestLog:
+    """The newest requests. Each is reported when it ends, and some before that too."""
+
+    def __init__(self) -> None:
+        self._pending: dict[str, SeenRequest] = {}
+        self._forgotten: set[str] = set()  # were pending at `forget`
+        self._ended: deque[SeenRequest] = deque(maxlen=REQUESTS_MAX)
+        self._routine: deque[SeenRequest] = deque(maxlen=ROUTINE_REQUESTS_MAX)
+        self._followed: deque[SeenRequest] = deque(maxlen=FOLLOWED_MAX)
+        self.count = 0
+        """How many requests have ever ended."""
+
+    def add(self, request: SeenRequest) -> bool:
+        """Takes a report. Returns True if it adds a request that has ended."""
+        if request.id in self._forgotten:
+            if request.outcome != "pending":
+                self._forgotten.remove(request.id)
+            return False
+        if request.outcome == "pending":
+            self._pending[request.id] = request
+            return False
+        self._pending.pop(request.id, None)
+        (self._routine if request.is_routine else self._ended).append(request)
+        self._followed.append(request)
+        self.count += 1
+        return True
+
+    def cut_short(self, broker: int) -> list[SeenRequest]:
+        """The last reports of a broker that has ended: it will not answer its pending requests."""
+        return [replace(each, outcome="unanswered") for each in self._pending.values() if each.broker == broker]
+
+    def all(self) -> list[SeenRequest]:
+        """In the order in which they began."""
+        return sorted((*self._ended, *self._routine, *self._pending.values()), key=attrgetter("began"))
+
+    def ended_after(self, count: int) -> list[SeenRequest]:
+        """Those that have ended since `self.count` had this value, in that order."""
+        return list(islice(reversed(self._followed), max(0, self.count - count)))[::-1]
+
+    def forget(self) -> None:
+        """Forgets all requests, also those that have yet to end."""
+        self._forgotten.update(self._pending)
+        for each in (self._pending, self._ended, self._routine, self._followed):
+            each.clear()

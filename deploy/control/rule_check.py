@@ -1,0 +1,90 @@
+"""Refuses faults and filters that cannot be meant, with a message that says what to write instead. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+from ...proto.errors import ErrorCode
+from ...proto.testing.api_errors import API_ERRORS
+from ...proto.testing.fault_rule import Action, FaultRule, Selector
+
+_TIMED: Final = frozenset({"delay", "late", "throttle"})
+_NEVER_AFTER_WORK: Final = frozenset({"lose_request", "late"})
+_MEMBERSHIP: Final = "JoinGroup SyncGroup Heartbeat LeaveGroup ConsumerGroupHeartbeat"
+_RECORDS: Final = "Produce Fetch ListOffsets Metadata"
+_NEVER_NAMED_BY: Final = {
+    "topic": f"{_MEMBERSHIP} FindCoordinator InitProducerId AddOffsetsToTxn EndTxn ApiVersions".split(),
+    "group": f"{_RECORDS} InitProducerId AddPartitionsToTxn EndTxn ApiVersions".split(),
+    "transactional_id": f"{_MEMBERSHIP} Fetch ListOffsets Metadata OffsetCommit OffsetFetch ApiVersions".split(),
+}
+"""The common APIs whose requests lack what a selector may ask for."""
+
+
+def check_rule(rule: FaultRule) -> None:
+    """:raises ValueError: the fault could never fire, or Kafka never does what it asks for"""
+    check_selector(rule.selector)
+    action = rule.action
+    if action.kind == "error":
+        _check_error(rule.selector.api, action.error)
+    elif action.error is not None or action.whole_response:
+        raise ValueError(f"{action.kind} gives no error, so it takes neither an error's name nor whole_response")
+    if action.after_work and action.kind in _NEVER_AFTER_WORK:
+        raise ValueError(f"{action.kind} happens before the work, so it cannot have after_work")
+    _check_seconds(action)
+
+
+def check_selector(selector: Selector) -> None:
+    """:raises ValueError: no request could match it"""
+    api = selector.api
+    if api is not None and api not in API_ERRORS:
+        hint = _suggestion(str(api), API_ERRORS) or f"the APIs are {', '.join(sorted(API_ERRORS))}"
+        raise ValueError(f"there is no API {api!r}; {hint}")
+    for name in ("topic", "group", "transactional_id", "client", "user"):
+        if not isinstance(value := getattr(selector, name), str | None):
+            raise ValueError(f"{name} must be a name, not {value!r}")
+    for name, lowest in (("partition", 0), ("broker", 0), ("nth", 1), ("times", 1)):
+        value = getattr(selector, name)
+        if (value is not None or name == "nth") and (type(value) is not int or value < lowest):
+            raise ValueError(f"{name} must be a whole number of at least {lowest}, not {value!r}")
+    if not isinstance(selector.rate, int | float) or not 0 < selector.rate <= 1:
+        raise ValueError(f"rate is the share of requests that are hit: above 0 and at most 1, not {selector.rate!r}")
+    for name in (*_NEVER_NAMED_BY, "partition"):
+        if getattr(selector, name) is not None and api in _NEVER_NAMED_BY.get(name, _NEVER_NAMED_BY["topic"]):
+            raise ValueError(f"{api} requests name no {name.replace('_', ' ')}; select them by client instead")
+
+
+def _check_error(api: str | None, error: str | None) -> None:
+    if api is None:
+        raise ValueError('an error needs an API, as in on("Produce"), because each API has its own errors')
+    allowed = API_ERRORS[api]
+    if error in allowed:
+        return
+    listed = f"the errors of {api} are {', '.join(allowed)}"
+    if error in ErrorCode.__members__:
+        raise ValueError(f"Kafka never gives {error} for {api}; {listed}")
+    hint = _suggestion(str(error), allowed)
+    raise ValueError(
+        f"there is no error {error!r}; {hint} All {listed[4:]}" if hint else f"there is no error {error!r}; {listed}"
+    )
+
+
+def _check_seconds(action: Action) -> None:
+    seconds = action.seconds
+    if seconds is None and action.kind not in _TIMED:
+        return
+    if not isinstance(seconds, int | float) or not math.isfinite(seconds) or seconds < 0:
+        raise ValueError(f"{action.kind} needs a time in seconds, such as 0.5, not {seconds!r}")
+
+
+def _suggestion(wrong: str, names: Collection[str]) -> str:
+    import difflib  # only here: it would add to the start of every cluster
+
+    by_letters = {_letters(name): name for name in names}
+    close = difflib.get_close_matches(_letters(wrong), by_letters, n=1, cutoff=0.6)
+    return f"did you mean {by_letters[close[0]]!r}?" if close else ""
+
+
+def _letters(name: str) -> str:
+    return "".join(filter(str.isalpha, name)).lower()

@@ -1,0 +1,234 @@
+"""The control server of a test cluster: one place for the faults, their counts and the requests seen.
+
+It runs in threads of the test's process. Brokers that were started with `--testing` connect to it, also after a
+restart, so counts hold for the whole cluster and outlive a broker. Its methods can be called from any thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, Unpack
+
+from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
+from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, request_of
+from ...proto.testing.seen_request import SeenRequest
+from ..machine.errors import NodeStateError
+from .broker_link import BrokerLink, Reply
+from .broker_links import BrokerLinks
+from .fault import Fault
+from .fault_table import FaultStatus, FaultTable
+from .request_log import RequestLog
+from .rule_check import check_rule, check_selector
+
+logger = logging.getLogger(__name__)
+
+CALL_SECONDS_MAX: Final = 30.0
+
+
+class ControlServer:
+    """Listens at the Unix socket `path`, whose directory only this user may enter."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._lock = threading.Condition()
+        self._faults = FaultTable()
+        self._log = RequestLog()
+        self._subscribers: list[Callable[[SeenRequest], None]] = []
+        self._links = BrokerLinks(path, self._lock, self._receive, self._lose, self._is_urgent)
+
+    def start(self) -> None:
+        """Listens. Call it again if the socket may have been removed. :raises ClusterStateError: it cannot"""
+        self._links.start()
+
+    def close(self) -> None:
+        """Disconnects the brokers, which then serve without faults."""
+        self._links.close()
+
+    # --- faults ----------------------------------------------------------------------------------------------
+
+    def add(self, rule: FaultRule) -> Fault:
+        """Adds a fault. It is in force on all running brokers when this returns, and on those that start later.
+
+        :raises ValueError: it could never fire, or Kafka never does what it asks for
+        """
+        check_rule(rule)
+        with self._lock:
+            fault = self._faults.add(rule)
+        self._set_faults()
+        return Fault(self, fault.id, rule)
+
+    def remove(self, fault_id: int) -> None:
+        """Removes a fault. Requests that it keeps waiting go on at once."""
+        with self._lock:
+            self._faults.remove(fault_id)
+        self._set_faults()
+
+    def clear(self) -> None:
+        """Removes all faults, and takes them off the list of `faults`."""
+        with self._lock:
+            if not self._faults.listed:
+                return
+            self._faults.clear()
+        self._set_faults()
+
+    def faults(self) -> list[FaultStatus]:
+        """The faults that were added since the last `clear`, also removed ones, oldest first."""
+        with self._lock:
+            return [each.status() for each in self._faults.listed]
+
+    def status(self, fault_id: int) -> FaultStatus:
+        """:raises ValueError: there is no such fault"""
+        with self._lock:
+            return self._faults[fault_id].status()
+
+    def wait_for_hit(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest | None:
+        """Waits until this many hits have taken effect. Returns the last request hit, or None after the time-out."""
+        with self._lock:
+            fault = self._faults[fault_id]
+            self._lock.wait_for(lambda: fault.reached >= hits or fault.is_removed, timeout_s)
+            return fault.last_reached if fault.reached >= hits else None
+
+    def wait_for_held(self, fault_id: int, timeout_s: float) -> SeenRequest | None:
+        """Waits until the fault holds a request. Returns the oldest that it holds, or None after the time-out."""
+        with self._lock:
+            fault = self._faults[fault_id]
+            self._lock.wait_for(lambda: fault.held or fault.is_removed, timeout_s)
+            return next(iter(fault.held.values()), None)
+
+    def release(self, fault_id: int, *, drop: bool = False) -> None:
+        """Lets the requests go on that the fault holds now. With `drop`, their connections are closed instead."""
+        with self._lock:
+            held = self._faults[fault_id].held
+            arguments = {"request_ids": list(held), "drop": drop}
+            replies = {link: link.call(RELEASE, arguments) for link in self._links.connected() if held}
+            held.clear()
+        self._links.wait(RELEASE, replies, CALL_SECONDS_MAX)
+
+    def _set_faults(self) -> None:
+        with self._lock:
+            replies = {link: self._send_faults(link) for link in self._links.connected()}
+            self._lock.notify_all()
+        self._links.wait(SET_FAULTS, replies, CALL_SECONDS_MAX)
+
+    def _send_faults(self, link: BrokerLink) -> Reply:
+        faults = [(each.id, each.rule, each.is_armed) for each in self._faults.listed if not each.is_removed]
+        return link.call(SET_FAULTS, {"faults": faults})
+
+    # --- the requests seen -----------------------------------------------------------------------------------
+
+    def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
+        """The matching requests that brokers have read until now, in the order in which they began.
+
+        :raises ValueError: no request could match
+        """
+        selector = Selector(api=api, **filters)
+        check_selector(selector)
+        self.call(FLUSH)
+        with self._lock:
+            requests = self._log.all()
+        return [each for each in requests if selector.matches(each)]
+
+    def forget_requests(self) -> None:
+        """Forgets all requests that brokers have read until now."""
+        self.call(FLUSH)
+        with self._lock:
+            self._log.forget()
+
+    def follow(self, after: int, timeout_s: float) -> tuple[int, list[SeenRequest]]:
+        """Waits for requests to end. Returns them, and the value of `after` for the next call; begin with 0."""
+        with self._lock:
+            self._lock.wait_for(lambda: self._log.count > after, timeout_s)
+            return self._log.count, self._log.ended_after(after)
+
+    def subscribe(self, on_request: Callable[[SeenRequest], None]) -> Callable[[], None]:
+        """Calls `on_request` with each request that ends, until the returned function is called.
+
+        It is called from a thread of the server, one call at a time, and must neither wait nor call the server. When
+        `requests` returns, it has been called for all that had ended.
+        """
+
+        def unsubscribe() -> None:
+            with self._lock:
+                self._subscribers = [each for each in self._subscribers if each is not on_request]
+
+        with self._lock:
+            self._subscribers = [*self._subscribers, on_request]
+        return unsubscribe
+
+    # --- commands --------------------------------------------------------------------------------------------
+
+    def call(
+        self,
+        command: str,
+        arguments: dict[str, Any] | None = None,
+        *,
+        broker: int | None = None,
+        timeout_s: float = CALL_SECONDS_MAX,
+    ) -> dict[int, Any]:
+        """Runs a command on one broker, or at the same time on all that are running. Returns the results by broker id.
+
+        :raises NodeStateError: the one broker is down or paused
+        :raises ClusterStateError: the command has failed
+        :raises WaitTimeoutError: a broker has not answered
+        """
+        with self._lock:
+            links = [each for each in self._links.connected() if broker in (None, each.broker_id)]
+            replies = {link: link.call(command, arguments or {}) for link in links if not link.is_paused}
+        results = self._links.wait(command, replies, timeout_s)
+        if broker is not None and not results:
+            raise NodeStateError(f"broker {broker} is down or paused")
+        return results
+
+    # --- messages of the brokers -----------------------------------------------------------------------------
+
+    def _is_urgent(self) -> bool:
+        return any(not each.is_removed for each in self._faults.listed)
+
+    def _receive(self, link: BrokerLink, message: list[Any]) -> None:
+        match message:
+            case ["seen", request]:
+                self._record(request_of(request))
+            case ["ask", number, fault_ids, request]:
+                self._decide(link, number, fault_ids, request_of(request))
+            case ["reached", fault_id, request]:
+                self._reach(fault_id, request_of(request))
+            case ["done", number, result, error]:
+                link.take_reply(number, result, error)
+            case ["hello", broker_id, pid]:
+                link.broker_id, link.pid = broker_id, pid
+                self._send_faults(link)
+
+    def _decide(self, link: BrokerLink, number: int, fault_ids: list[int], request: SeenRequest) -> None:
+        hits = self._faults.decide(fault_ids, request)
+        link.send("hits", number, [each.id for each in hits])
+        if not all(each.is_armed for each in hits):
+            for each in self._links.connected():
+                self._send_faults(each)  # so that they stop asking
+
+    def _reach(self, fault_id: int, request: SeenRequest) -> None:
+        fault = self._faults[fault_id]
+        fault.reached += 1
+        fault.last_reached = request
+        if fault.rule.action.holds and not fault.is_removed:
+            fault.held[request.id] = request
+        self._record(request)
+
+    def _record(self, request: SeenRequest) -> None:
+        if not self._log.add(request):
+            return
+        for subscriber in self._subscribers:
+            try:
+                subscriber(request)
+            except Exception:  # a broker must not lose its connection over it
+                logger.exception("a subscriber to the requests of a test cluster has failed")
+
+    def _lose(self, link: BrokerLink) -> None:
+        if link.broker_id is None:
+            return
+        for request in self._log.cut_short(link.broker_id):
+            self._record(request)
+        for fault in self._faults.listed:
+            fault.held = {key: each for key, each in fault.held.items() if each.broker != link.broker_id}

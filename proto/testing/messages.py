@@ -1,0 +1,59 @@
+"""The messages between a broker and the control server: one JSON array a line, whose first element is the kind.
+
+    broker to server                             server to broker
+    hello   broker id, pid                       call  number, command, arguments
+    seen    request                              hits  number of the question, fault ids
+    ask     number, fault ids, request
+    reached fault id, request
+    done    number of the call, result, error
+
+A broker asks when a request matches a fault, because only the server can count for the whole cluster. It says `reached`
+when the fault takes effect. Both ends come from one installation, so the format has no version.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, fields
+from operator import attrgetter
+from typing import Any, Final
+
+from .fault_rule import Action, FaultRule, Selector
+from .seen_request import SeenPartition, SeenRequest
+
+SET_FAULTS: Final = "set_faults"
+"""The command that replaces a broker's faults. It is the first message on each connection."""
+RELEASE: Final = "release"
+FLUSH: Final = "flush"
+
+_REQUEST_FIELDS: Final = tuple(each.name for each in fields(SeenRequest))
+_PARTITION_FIELDS: Final = tuple(each.name for each in fields(SeenPartition))
+_VALUES: Final = {SeenRequest: attrgetter(*_REQUEST_FIELDS), SeenPartition: attrgetter(*_PARTITION_FIELDS)}
+
+
+def _plain(value: Any) -> Any:
+    """Requests are many, so they go without the names of their fields."""
+    values = _VALUES.get(type(value))
+    return asdict(value) if values is None else values(value)
+
+
+_ENCODER: Final = json.JSONEncoder(separators=(",", ":"), default=_plain, check_circular=False)
+
+
+def encode(*message: Any) -> bytes:
+    """One line. It may contain requests and rules, which `request_of` and `rule_of` restore."""
+    return _ENCODER.encode(message).encode() + b"\n"
+
+
+def request_of(values: list[Any]) -> SeenRequest:
+    """Restores a request from its place in a decoded message."""
+    given = dict(zip(_REQUEST_FIELDS, values, strict=True))
+    given["partitions"] = tuple(
+        SeenPartition(**dict(zip(_PARTITION_FIELDS, each, strict=True))) for each in given["partitions"]
+    )
+    return SeenRequest(**given)
+
+
+def rule_of(values: dict[str, Any]) -> FaultRule:
+    """Restores a rule from its place in a decoded message."""
+    return FaultRule(Selector(**values["selector"]), Action(**values["action"]))
