@@ -55,7 +55,7 @@ def wait_until(
         def holds() -> bool:
             check()
             with checks.noting_assertions():
-                result = condition()
+                result: object = condition()
                 if inspect.isawaitable(result):
                     runners[:] = runners or [stack.enter_context(_runner_for(result))]
                     result = runners[0].run(checks.awaited(result))

@@ -53,8 +53,10 @@ class KitPool:
         """Removes all clusters."""
         with self._lock, contextlib.ExitStack() as stack:
             self._is_closed = True
-            for each in (*(kit for _, kit in self._kits), *self._relays):
-                stack.callback(each.close)
+            for _, kit in self._kits:
+                stack.callback(kit.close)
+            for relay in self._relays:
+                stack.callback(relay.close)
             self._kits.clear()
 
     @contextlib.contextmanager
