@@ -8,26 +8,33 @@
 Without pytest, write `with Kit() as klamm:`.
 """
 
+from .deploy.control.fault import Fault
 from .deploy.local import LocalCluster
 from .deploy.machine.errors import WaitTimeoutError
 from .deploy.machine.waiting import async_wait_until, wait_until
+from .deploy.testing.faults import AsyncFault
 from .deploy.testing.group import AsyncGroup, Group
 from .deploy.testing.kit import AsyncKit, Kit
 from .deploy.testing.record import Record
 from .deploy.testing.topic import AsyncTopic, Topic
-from .proto.testing.fault_rule import FaultRule
-from .proto.testing.seen_request import SeenRequest
+from .proto.testing.fault_rule import Action, FaultRule, Selector
+from .proto.testing.seen_request import SeenPartition, SeenRequest
 
 __all__ = [
+    "Action",
+    "AsyncFault",
     "AsyncGroup",
     "AsyncKit",
     "AsyncTopic",
+    "Fault",
     "FaultRule",
     "Group",
     "Kit",
     "LocalCluster",
     "Record",
+    "SeenPartition",
     "SeenRequest",
+    "Selector",
     "Topic",
     "WaitTimeoutError",
     "async_wait_until",

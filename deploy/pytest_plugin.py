@@ -248,6 +248,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
 def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
     """Why a test fails although its own assertions hold."""
     reasons: list[str] = []
+    reasons += kit._faults.complaints()
     return reasons
 
 
@@ -257,6 +258,17 @@ def _sections(item: pytest.Item, kit: Kit | None) -> Iterator[tuple[str, str]]:
 
     nodes = [node for cluster in item.stash[_CLUSTERS] for node in cluster.layout.nodes]
     yield "Warnings of Klamm's nodes", "\n".join(warnings_since(nodes, item.stash[_LOG_SIZES]))
+    if kit is not None:
+        yield "Requests that Klamm has seen", _timeline(kit)
+
+
+def _timeline(kit: Kit) -> str:
+    from .machine.errors import DeployError
+
+    try:
+        return kit.timeline()
+    except DeployError as error:  # the test's own failure matters more
+        return f"They cannot be shown: {error}"
 
 
 # --- plain clusters ----------------------------------------------------------------------------------------------

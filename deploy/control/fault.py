@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Final, Protocol, Self
 
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenRequest
 from ..machine.errors import ClusterStateError, WaitTimeoutError
+from ..machine.polling import monotonic, pause
+from ..machine.waiting import WAIT_SECONDS_MAX, blocked_loop_hint, timed_out
 from .fault_table import FaultStatus
+from .timeline import why_not_hit
 
-WAIT_SECONDS_MAX: Final = 30.0
+_LOOK_SECONDS: Final = 0.05
 
 
 class FaultControl(Protocol):
@@ -26,12 +31,31 @@ class FaultControl(Protocol):
 
     def remove(self, fault_id: int) -> None: ...
 
+    def requests(self) -> list[SeenRequest]: ...
+
+
+class WaitLimits(Protocol):
+    """What may end a wait early: checks that raise, and a shorter time-out."""
+
+    @property
+    def checks(self) -> Sequence[Callable[[], None]]: ...
+
+    @property
+    def timeout_s_max(self) -> float: ...
+
+
+class _NoLimits:
+    checks = ()
+    timeout_s_max = math.inf
+
 
 class Fault:
     """In force until it has used up its hits or is removed. The end of a `with` block removes it."""
 
-    def __init__(self, control: FaultControl, fault_id: int, rule: FaultRule) -> None:
+    def __init__(self, control: FaultControl, fault_id: int, rule: FaultRule, limits: WaitLimits | None = None) -> None:
         self._control = control
+        self._limits = limits or _NoLimits()
+        self.is_optional = False
         self.id = fault_id
         self.rule = rule
 
@@ -56,14 +80,33 @@ class Fault:
 
         :raises WaitTimeoutError: this took too long, or the fault was removed first
         """
-        request = self._control.wait_for_hit(self.id, hits, timeout_s)
-        if request is not None and self.rule.action.holds:
-            request = self._control.wait_for_held(self.id, timeout_s)
-        if request is None:
-            status = self._control.status(self.id)
-            why = "it was removed" if status.is_removed else f"timed out after {timeout_s:g} s"
-            raise WaitTimeoutError(f"{why} while waiting for {self!r}: {status.summary}")
+        __tracebackhide__ = True
+        timeout_s = min(timeout_s, self._limits.timeout_s_max)
+        deadline = monotonic() + timeout_s
+        while (request := self._hit(hits)) is None:
+            if self._control.status(self.id).is_removed:
+                raise WaitTimeoutError(f"{self!r} was removed while the test waited for it: {self.progress()}")
+            if monotonic() >= deadline:
+                raise timed_out(timeout_s, repr(self), self.progress() + blocked_loop_hint())
+            for check in tuple(self._limits.checks):
+                check()
+            pause(0)  # where a cancelled task's wait ends
         return request
+
+    def _hit(self, hits: int) -> SeenRequest | None:
+        request = self._control.wait_for_hit(self.id, hits, _LOOK_SECONDS)
+        if request is None or not self.rule.action.holds:
+            return request
+        return self._control.wait_for_held(self.id, _LOOK_SECONDS)
+
+    def progress(self) -> str:
+        """Says how many requests it has matched and hit, or else what the brokers have seen instead."""
+        return why_not_hit(self._control.status(self.id), self._control.requests())
+
+    def optional(self) -> Self:
+        """Lets the test pass even if this fault never fires. Returns the fault."""
+        self.is_optional = True
+        return self
 
     def release(self) -> None:
         """Lets the requests go on that it holds now. A request is done even if its client has left in the meantime.

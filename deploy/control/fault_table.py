@@ -34,11 +34,6 @@ class FaultStatus:
     """The requests that it holds now."""
     is_removed: bool
 
-    @property
-    def summary(self) -> str:
-        """Such as "1 request matched, 0 hit"."""
-        return f"{self.matched} request{'' if self.matched == 1 else 's'} matched, {self.hits} hit"
-
 
 @dataclass(slots=True)
 class CountedFault:

@@ -10,6 +10,8 @@ from ...proto.errors import ErrorCode
 from ...proto.testing.api_errors import API_ERRORS
 from ...proto.testing.fault_rule import Action, FaultRule, Selector
 
+__tracebackhide__ = True  # pytest shows the line of the test, and none of these
+
 _TIMED: Final = frozenset({"delay", "late", "throttle"})
 _NEVER_AFTER_WORK: Final = frozenset({"lose_request", "late"})
 _MEMBERSHIP: Final = "JoinGroup SyncGroup Heartbeat LeaveGroup ConsumerGroupHeartbeat"

@@ -7,8 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar, Unpack
 
+from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
+from ...proto.testing.seen_request import SeenRequest
+from ..control.fault import Fault
+from ..control.timeline import timeline
 from ..local import LocalCluster
 from ..machine.security_files import APP
 from ..machine.settings import as_texts
@@ -16,6 +20,8 @@ from ..machine.waiting import Condition
 from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
 from .cluster_rules import first_rules
 from .environment import Addresses, login_variables, variables_for
+from .fault_target import FaultTarget
+from .faults import AsyncFault, Faults, slow_broker
 from .group import AsyncGroup, Group
 from .healing import await_health, revive_nodes
 from .kit_client import KitClient
@@ -46,12 +52,13 @@ class Kit:
         """
         self._owns_cluster = cluster is None
         self.cluster = cluster or LocalCluster(
-            brokers, controllers, settings={**TEST_SETTINGS, **as_texts(settings or {})}, secure=secure
+            brokers, controllers, settings={**TEST_SETTINGS, **as_texts(settings or {})}, secure=secure, testing=True
         )
         """The nodes: `kill`, `pause`, `cut_off`, `start_node` and more."""
         self.aio = AsyncKit(self)
         """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
         self._client = KitClient(self.cluster)
+        self._faults = Faults(self.cluster, self._client.waits)
         self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
         self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
         self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
@@ -65,7 +72,13 @@ class Kit:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.close()
+        """:raises AssertionError: a fault never fired"""
+        __tracebackhide__ = True
+        try:
+            if error is None and (complaints := self._faults.complaints()):
+                raise AssertionError("\n".join(complaints))
+        finally:
+            self.close()
 
     # --- the cluster ---------------------------------------------------------------------------------------------
 
@@ -124,9 +137,11 @@ class Kit:
         self._end_faults()
         clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
+        self._faults.forget()
 
     def _end_faults(self) -> None:
         """After this, nothing keeps a client from closing."""
+        self._faults.end()
         if revive_nodes(self.cluster):
             self._client.close()
 
@@ -172,6 +187,54 @@ class Kit:
         __tracebackhide__ = True
         return self._client.waits.wait_until(condition, timeout_s, what)
 
+    # --- faults, and the requests seen ---------------------------------------------------------------------------
+
+    def on(
+        self,
+        api: str | None = None,
+        *,
+        nth: int = 1,
+        times: int | None = 1,
+        rate: float = 1.0,
+        seed: int = 0,
+        **filters: Unpack[RequestFilter],
+    ) -> FaultTarget[Fault]:
+        """Selects requests for a fault, which a method of the result adds: `klamm.on("Produce").lose_response()`.
+
+        `api` is Kafka's name; without it, requests of all APIs match. From the `nth` matching request on, `times`
+        requests are hit (None: all), each with the probability `rate`, drawn from `seed`. See docs/faults.md.
+
+        :raises ValueError: no request could match
+        """
+        __tracebackhide__ = True
+        return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
+
+    def add_fault(self, rule: FaultRule) -> Fault:
+        """Like `on`, for a fault that is given as a value."""
+        __tracebackhide__ = True
+        return self._faults.add(rule)
+
+    def slow_broker(self, broker: int, seconds: float) -> Fault:
+        """Delays every request of clients to this broker, until the fault is removed. This causes no failover."""
+        __tracebackhide__ = True
+        return self.add_fault(slow_broker(broker, seconds))
+
+    def unfired_faults(self) -> list[Fault]:
+        """Returns the faults that have hit no request and are not optional. They fail the test."""
+        return self._faults.unfired()
+
+    def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
+        """Returns the requests that clients have sent in this test, oldest first. The filters are those of `on`.
+
+        :raises ValueError: no request could match
+        """
+        __tracebackhide__ = True
+        return self.cluster.control.requests(api, **filters)
+
+    def timeline(self, last: int = 30, **filters: Unpack[RequestFilter]) -> str:
+        """Returns the last requests as a table, without those that only keep a client connected."""
+        return timeline(self.requests(**filters), last)
+
 
 class AsyncKit(Twin[Kit]):
     """The calls of `Kit` that wait, for async code. They never block the event loop."""
@@ -182,6 +245,32 @@ class AsyncKit(Twin[Kit]):
 
     heal = awaitable(Kit.heal)
     reset = awaitable(Kit.reset)
+    requests = awaitable(Kit.requests)
+    timeline = awaitable(Kit.timeline)
+
+    def on(
+        self,
+        api: str | None = None,
+        *,
+        nth: int = 1,
+        times: int | None = 1,
+        rate: float = 1.0,
+        seed: int = 0,
+        **filters: Unpack[RequestFilter],
+    ) -> FaultTarget[AsyncFault]:
+        """Like `Kit.on`. The fault is in force when it is returned; its waits are awaited."""
+        __tracebackhide__ = True
+        return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
+
+    def add_fault(self, rule: FaultRule) -> AsyncFault:
+        """Like `Kit.add_fault`."""
+        __tracebackhide__ = True
+        return AsyncFault(self._kit.add_fault(rule))
+
+    def slow_broker(self, broker: int, seconds: float) -> AsyncFault:
+        """Like `Kit.slow_broker`."""
+        __tracebackhide__ = True
+        return self.add_fault(slow_broker(broker, seconds))
 
     def topic(
         self,

@@ -1,0 +1,141 @@
+"""The requests seen as a few lines that a person can read, and the reason why a fault has not fired. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import Final
+
+from ...proto.testing.fault_rule import RequestFilter, Selector
+from ...proto.testing.seen_request import SeenPartition, SeenRequest
+from .fault_table import FaultStatus
+
+EARLIER_FAULTS_MAX: Final = 5
+"""This many lines with a fault are shown even if they are older than the rest."""
+_PARTITIONS_MAX: Final = 3
+_NAMES_MAX: Final = 5
+_NOTABLE_SECONDS: Final = 0.25
+_LOOKUPS: Final = frozenset({"ApiVersions", "Metadata", "FindCoordinator", "SaslHandshake", "SaslAuthenticate"})
+_CARRY_RECORDS: Final = frozenset({"Produce", "Fetch"})
+_OUTCOMES: Final = {
+    "pending": "not answered yet",
+    "unanswered": "no response",
+    "request_lost": "request lost",
+    "response_lost": "response lost",
+}
+
+
+def timeline(requests: Sequence[SeenRequest], last: int) -> str:
+    """A table of the `last` things that happened. Equal requests in a row share a line. Those that only keep a client
+    connected are left out, unless they failed or were hit.
+    """
+    runs = [list(run) for _, run in groupby((each for each in requests if not _is_background(each)), _kind)]
+    earlier, recent = runs[: max(0, len(runs) - last)], runs[max(0, len(runs) - last) :]
+    hit = [run for run in earlier if run[0].fault][:EARLIER_FAULTS_MAX]
+    rows = [_row(run, requests[0].began) for run in (*hit, *recent)]
+    lines = _table([("seconds", "broker", "client", "request"), *rows]) if rows else []
+    if hit and rows[len(hit) :]:
+        lines.insert(1 + len(hit), "...")
+    left_out = {
+        "earlier requests": sum(map(len, earlier)) - sum(map(len, hit)),
+        "empty fetches, heartbeats and lookups": len(requests) - sum(map(len, runs)),
+    }
+    if any(left_out.values()):
+        lines.append("Not shown: " + "; ".join(f"{what}: {count}" for what, count in left_out.items() if count))
+    return "\n".join(lines)
+
+
+def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
+    """What the brokers have seen instead of the request that a fault waits for."""
+    selector = status.rule.selector
+    if status.matched:
+        return f"{_count(status.matched, 'request')} matched, and {status.hits or 'none'} hit"
+    if any(map(selector.matches, requests)):
+        return "the matching requests came before the fault was added, or their responses had no place for it"
+    similar = [each for each in requests if selector.api in (None, each.api)]
+    if not similar:
+        return f"no {selector.api or 'single'} request came" + _listed("; there were ", [each.api for each in requests])
+    for name in RequestFilter.__annotations__:
+        wanted = getattr(selector, name)
+        if wanted is not None and not any(map(replace(Selector(), **{name: wanted}).matches, similar)):
+            parts = [part for each in similar for part in each.partitions]
+            holders = parts if name in ("topic", "partition") else similar
+            found = [repr(value) for each in holders if (value := getattr(each, name)) is not None]
+            return f"no {selector.api or 'single'} request had {name}={wanted!r}" + _listed("; they had ", found)
+    return "no request matched all parts of the selector at once"
+
+
+def _listed(before: str, names: Sequence[str]) -> str:
+    common = [name for name, _ in Counter(names).most_common(_NAMES_MAX + 1)]
+    return before + ", ".join(common[:_NAMES_MAX]) + (", ..." if common[_NAMES_MAX:] else "") if common else ""
+
+
+def _is_background(request: SeenRequest) -> bool:
+    if request.fault:
+        return False
+    if request.error:
+        return request.error == "MEMBER_ID_REQUIRED"  # the first step of every join
+    return request.is_routine or request.api in _LOOKUPS
+
+
+def _kind(request: SeenRequest) -> object:
+    partitions = [(each.topic, each.partition, each.error) for each in _telling(request)]
+    about = request.group, request.member_id, request.transactional_id, request.committed, request.membership
+    return request.client, request.broker, request.api, partitions, about, request.error, request.fault, request.outcome
+
+
+def _telling(request: SeenRequest) -> Sequence[SeenPartition]:
+    """A fetch names all partitions of its consumer, and most of them have nothing."""
+    if request.api != "Fetch":
+        return request.partitions
+    return [each for each in request.partitions if each.records or each.error] or request.partitions
+
+
+def _row(run: Sequence[SeenRequest], start: float) -> tuple[str, ...]:
+    first, last = run[0], run[-1]
+    words = [last.api, *_subjects(run)]
+    if len(run) > 1:
+        words.append(f"({len(run)} times)")
+    results = [last.error, None if last.acks == 0 and last.outcome == "unanswered" else _OUTCOMES.get(last.outcome)]
+    seconds = max((each.answered or 0) - each.began for each in run)
+    if seconds >= _NOTABLE_SECONDS and (last.api != "Fetch" or last.fault):  # a fetch waits for records
+        results.append(f"took {seconds:.1f} s")
+    if any(results):
+        words.append("-> " + ", ".join(filter(None, results)))
+    if last.fault:
+        words.append(f"<== {last.fault}")
+    return f"{first.began - start:.3f}", str(last.broker), last.client, " ".join(words)
+
+
+def _subjects(run: Sequence[SeenRequest]) -> list[str]:
+    last = run[-1]
+    words = [f"{name}={value}" for name, value in (("group", last.group), ("id", last.transactional_id)) if value]
+    if last.committed is not None:
+        words.append("commit" if last.committed else "abort")
+    if last.membership is not None:
+        words.append(last.membership)
+    parts = [_partition(last.api, same) for same in zip(*map(_telling, run), strict=True)]
+    if len(parts) > _PARTITIONS_MAX:
+        parts[_PARTITIONS_MAX:] = [f"{len(parts) - _PARTITIONS_MAX} more"]
+    return [*words, ", ".join(parts)] if parts else words
+
+
+def _partition(api: str, same: Sequence[SeenPartition]) -> str:
+    """One partition in the requests of a line."""
+    first, last = same[0], same[-1]
+    name = last.topic if last.partition is None else f"{last.topic}-{last.partition}"
+    records = sum(each.records for each in same)
+    if api in _CARRY_RECORDS and records:
+        return f"{name} {_count(records, 'record')}" + ("" if first.offset is None else f" at {first.offset}")
+    return name if last.offset is None else f"{name} at {last.offset}"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def _table(rows: Sequence[tuple[str, ...]]) -> list[str]:
+    seconds, broker, client = (max(len(row[column]) for row in rows) for column in range(3))
+    return [f"{row[0]:>{seconds}}  {row[1]:>{broker}}  {row[2]:<{client}}  {row[3]}" for row in rows]

@@ -1,0 +1,97 @@
+"""The faults of one kit: it remembers those that a test has added, so that one that never fired can fail the test."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self
+
+from ...proto.testing.fault_rule import Action, FaultRule, Selector
+from ..control.fault import Fault
+from .waiting import Twin, Waits, awaitable
+
+if TYPE_CHECKING:
+    from ..local import LocalCluster
+
+
+class Faults:
+    """Knows the faults that were added since the last `forget`."""
+
+    def __init__(self, cluster: LocalCluster, waits: Waits) -> None:
+        self._cluster = cluster
+        self._waits = waits
+        self._added: list[Fault] = []
+
+    def add(self, rule: FaultRule) -> Fault:
+        """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
+        __tracebackhide__ = True
+        control, broker = self._cluster.control, rule.selector.broker
+        ids = [each.node_id for each in self._cluster.layout.brokers]
+        if broker is not None and broker not in ids:
+            raise ValueError(f"there is no broker {broker!r}; the brokers are {', '.join(map(str, ids))}")
+        fault = Fault(control, control.add(rule).id, rule, self._waits)
+        self._added.append(fault)
+        return fault
+
+    def unfired(self) -> list[Fault]:
+        return [each for each in self._added if not each.is_optional and not each.hits]
+
+    def complaints(self) -> list[str]:
+        """A line for each fault that never fired."""
+        return [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+
+    def end(self) -> None:
+        """Removes all faults of the cluster. Those that never fired are still known."""
+        if self._cluster.layout.is_testing:
+            self._cluster.control.clear()
+
+    def forget(self) -> None:
+        """Forgets the faults, and the requests seen."""
+        self._added = []
+        if self._cluster.layout.is_testing:
+            self._cluster.control.forget_requests()
+
+
+def slow_broker(broker: int, seconds: float) -> FaultRule:
+    """Only requests of clients wait, so the broker stays in touch with the cluster and keeps its leaderships."""
+    return FaultRule(Selector(broker=broker, times=None), Action(kind="delay", seconds=seconds))
+
+
+class AsyncFault(Twin[Fault]):
+    """A `Fault` for async code. The end of an `async with` block removes it."""
+
+    def __init__(self, fault: Fault) -> None:
+        super().__init__(lambda: fault)
+        self._fault = fault
+        self.id = fault.id
+        self.rule = fault.rule
+
+    def __repr__(self) -> str:
+        return repr(self._fault)
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        """It is in force already. Awaiting it is allowed, as with everything else of `klamm.aio`."""
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.remove()
+
+    @property
+    def hits(self) -> int:
+        """See `Fault.hits`."""
+        return self._fault.hits
+
+    def optional(self) -> Self:
+        """See `Fault.optional`."""
+        self._fault.optional()
+        return self
+
+    wait = awaitable(Fault.wait)
+    release = awaitable(Fault.release)
+    drop = awaitable(Fault.drop)
+    remove = awaitable(Fault.remove)

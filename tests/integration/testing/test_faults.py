@@ -1,0 +1,101 @@
+"""Faults aimed at the requests of real Kafka clients, on the cluster that the fixture `klamm` shares."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import confluent_kafka
+import pytest
+from aiokafka import AIOKafkaProducer
+from klamm.testing import Kit, WaitTimeoutError
+
+pytestmark = pytest.mark.integration
+
+
+def producer_of(klamm: Kit, **settings: object) -> Any:
+    quick = {"client.id": "shop", "retry.backoff.ms": 10, "reconnect.backoff.ms": 10, "log_level": 0}
+    return confluent_kafka.Producer({**klamm.client_settings("confluent-kafka"), **quick, **settings})
+
+
+def send(producer: Any, *values: str, partition: int = 0) -> None:
+    for value in values:
+        producer.produce("orders", value, partition=partition)
+        assert producer.flush(30) == 0
+
+
+@pytest.mark.parametrize(("is_idempotent", "stored"), [(False, ["a", "a"]), (True, ["a"])])
+def test_a_lost_response_doubles_a_record_unless_the_producer_is_idempotent(
+    klamm: Kit, is_idempotent: bool, stored: list[str]
+) -> None:
+    orders = klamm.topic("orders")
+    fault = klamm.on("Produce", topic="orders", client="shop").lose_response()
+    send(producer_of(klamm, **{"enable.idempotence": is_idempotent}), "a")
+    assert [record.text for record in orders.records()] == stored
+    lost, again = klamm.requests("Produce")
+    assert (fault.hits, lost.outcome, lost.answered, lost.fault) == (1, "response_lost", None, "lose_response()")
+    assert (again.outcome, again.acks, again.partitions[0].offset) == ("answered", -1, len(stored) - 1)
+    assert lost.partitions[0].checksum == again.partitions[0].checksum
+    assert lost.library.startswith("confluent-kafka-python ")
+    assert "Produce orders-0 1 record at 0 -> response lost <== lose_response()" in klamm.timeline()
+
+
+def test_counts_hold_across_brokers_and_outlive_one(klamm: Kit) -> None:
+    klamm.topic("orders", partitions=3, replicas=1)
+    leaders = [klamm.cluster.leader_of("orders", number) or 0 for number in range(3)]
+    fault = klamm.on("Produce", nth=3, times=2).delay(0)
+    producer = producer_of(klamm)
+    send(producer, "first", partition=0)
+    send(producer, "second", partition=1)
+    klamm.cluster.kill(leaders[0])
+    send(producer, "third", partition=2)
+    klamm.cluster.start_node(leaders[0])
+    send(producer_of(klamm), "fourth", "fifth", partition=0)
+    seen = klamm.requests("Produce")
+    assert [(each.broker, bool(each.fault)) for each in seen[:4]] == [
+        (leaders[0], False),
+        (leaders[1], False),
+        (leaders[2], True),
+        (leaders[0], True),
+    ]
+    assert (fault.hits, seen[-1].fault) == (2, None)
+
+
+def test_a_paused_broker_keeps_no_call_waiting_and_gets_the_fault_later(klamm: Kit) -> None:
+    klamm.cluster.pause(2)
+    fault = klamm.slow_broker(2, 0.01)
+    assert klamm.requests() == []
+    klamm.cluster.resume(2)
+    klamm.requests()  # broker 2 has read its messages now
+    producer = producer_of(klamm, **{"bootstrap.servers": klamm.cluster.layout.node(2).kafka_address})
+    assert producer.list_topics(timeout=30)
+    assert fault.wait().broker == 2
+
+
+def test_async_code_holds_a_request_and_lets_it_go_on(klamm: Kit) -> None:
+    async def main() -> None:
+        orders = await klamm.aio.topic("orders")
+        async with AIOKafkaProducer(**klamm.client_settings("aiokafka")) as producer:
+            async with klamm.aio.on("Produce").hold() as held:
+                sent = await producer.send("orders", b"a")
+                assert (await held.wait()).outcome == "pending"
+                assert await orders.records() == []
+                await held.release()
+            assert (await sent).offset == 0
+        assert [each.fault for each in await klamm.aio.requests("Produce")] == ["hold()"]
+
+    asyncio.run(main())
+
+
+def test_a_fault_that_does_not_fire_says_what_was_seen_instead(klamm: Kit) -> None:
+    klamm.topic("orders").seed(["the kit's own clients are never hit"])
+    fault = klamm.on("Produce", topic="ordres").lose_request()
+    send(producer_of(klamm), "a")
+    with pytest.raises(WaitTimeoutError, match="no Produce request had topic='ordres'; they had 'orders'"):
+        fault.wait(timeout_s=0)
+    klamm.heal()
+    assert klamm.unfired_faults() == [fault]
+    fault.optional()
+    assert klamm.unfired_faults() == []
+    with pytest.raises(ValueError, match="there is no broker 4; the brokers are 1, 2, 3"):
+        klamm.slow_broker(4, 1)
