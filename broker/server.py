@@ -152,6 +152,7 @@ class BrokerServer:
         )
         self._agent: Agent | None = None
         self._routes: Callable[[int], Routes] = plain_routes
+        self._make_service: Callable[..., BrokerService] = BrokerService
         if testing is not None:
             self._prepare_testing(testing)
         self._left_logs_open = False
@@ -176,10 +177,12 @@ class BrokerServer:
     def _prepare_testing(self, control_socket: Path) -> None:
         """No other broker imports these modules."""
         from .testing.agent import Agent
+        from .testing.grpc_service import ServiceWithFaults
         from .testing.kafka_routes import RoutesWithFaults
 
         self._agent = Agent(self._config.node_id, control_socket)
         self._routes = partial(RoutesWithFaults, self._agent)
+        self._make_service = partial(ServiceWithFaults, self._agent)
 
     async def start(self) -> ServingAt:
         """Starts the broker, and returns the addresses that it listens on.
@@ -531,7 +534,7 @@ class BrokerServer:
         self._metadata.add_listener(authorizer.metadata_applied)
         quotas = ClientQuotas(lambda: self._metadata.image, self._clock)
         warnings = ClientWarnings(self._clock)
-        self._service = BrokerService(
+        self._service = self._make_service(
             commands,
             self._replica_manager,
             producer_ids,

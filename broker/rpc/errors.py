@@ -11,14 +11,19 @@ from ...proto.access_control import Operation
 from ...proto.errors import ERROR_CODE_KEY, ERROR_TABLE, ErrorCode, KafkaError
 from ...proto.transport.ended_calls import Context, end_call
 
-__all__ = ["Context", "abort", "abort_with", "abort_without", "check_count"]
+__all__ = ["Context", "abort", "abort_with", "abort_without", "check_count", "ending_with"]
 
 
 async def abort(context: Context, code: ErrorCode, message: str = "") -> NoReturn:
     """Ends the call with the gRPC status of `code`."""
+    await end_call(context, *ending_with(code, message))
+
+
+def ending_with(code: ErrorCode, message: str = "") -> tuple[grpc.StatusCode, str, tuple[tuple[str, str], ...]]:
+    """The status, the message and the trailing metadata of a call that ends with this error."""
     info = ERROR_TABLE[code]
     status = grpc.StatusCode[info.grpc_status]
-    await end_call(context, status, f"{code.name}: {message or info.message}", ((ERROR_CODE_KEY, str(int(code))),))
+    return status, f"{code.name}: {message or info.message}", ((ERROR_CODE_KEY, str(int(code))),)
 
 
 async def abort_without(context: Context, operation: Operation) -> NoReturn:

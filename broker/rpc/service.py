@@ -7,7 +7,7 @@ rules of its own. The administrative calls are in admin.py, those for consumer g
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import partial
@@ -76,12 +76,14 @@ _LEAVING_SECONDS: Final = 2.0
 """For a client to leave a stream by itself. If the broker ends it while the client writes, responses can get lost."""
 _ALLOWED_ACKS: Final = (-1, 0, 1)
 
+Append = Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]]
+
 
 def _leader_epoch(number: int) -> LeaderEpoch | None:
     return None if number < 0 else LeaderEpoch(number)
 
 
-def _produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduce:
+def produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduce:
     return PartitionProduce(
         topic=partition.topic,
         topic_id=optional_topic_id(partition.topic_id),
@@ -93,7 +95,7 @@ def _produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProdu
 
 def _wait_for_capacity(partitions: ClientPartitions, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
     return partitions.wait_for_capacity(
-        map(_produce_of, request.partitions), is_transactional=bool(request.transactional_id)
+        map(produce_of, request.partitions), is_transactional=bool(request.transactional_id)
     )
 
 
@@ -173,7 +175,7 @@ class BrokerService(
         admission = self._admit(client, context, request)
         if admission is not None:
             await admission
-        return self._produce_response(client, request, await self._start_produce(client.partitions, request))
+        return self._produce_response(client, request, await self._appender_for(client, context)(request))
 
     async def ProduceStream(
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
@@ -184,7 +186,7 @@ class BrokerService(
         stream = ProduceStream(
             check=self._validate_request,
             admit=partial(self._admit, client, context),
-            start=partial(self._start_produce, client.partitions),
+            start=self._appender_for(client, context),
             response=partial(self._produce_response, client),
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
         )
@@ -232,12 +234,16 @@ class BrokerService(
         if memory is not None:
             await memory
 
+    def _appender_for(self, client: ClientView, _: Context, /) -> Append:
+        """What starts the requests of one call. A test cluster puts its faults in between."""
+        return partial(self._start_produce, client.partitions)
+
     def _start_produce(
         self, partitions: ClientPartitions, request: broker_pb2.ProduceRequest
     ) -> Awaitable[Sequence[ProduceOutcome]]:
         """Appends at once, in the order of the calls. The result waits for the replicas."""
         transaction = ProducerTransaction(request.transactional_id) if request.transactional_id else None
-        batches = [_produce_of(partition) for partition in request.partitions]
+        batches = [produce_of(partition) for partition in request.partitions]
         outcomes, _ = partitions.append(batches, request.acks, request.timeout_ms, transaction)
         if not isinstance(outcomes, list):
             return outcomes

@@ -11,7 +11,7 @@ from typing import Any, Final
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireReader
-from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, parse_header
+from ...proto.records.batch import batches
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
 from ..access.partitions import with_refused
@@ -23,11 +23,11 @@ from ..kafka.route import Deferred, Parts, Route
 from ..kafka.throttling import with_throttle_time
 from ..replication.partition_request import FetchOutcome, PartitionProduce, ProduceOutcome
 from .call import ConnectionCut, error_of
+from .seen_parts import error_name, first_error, seen_batch
 
 _PRODUCED: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _FETCHED: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
 _ABORTED: Final = struct.Struct(">qq")
-_MAGIC_POSITION: Final = 16
 
 
 class _BatchCall:
@@ -63,7 +63,7 @@ class ProduceCall(_BatchCall):
 
     def fields(self) -> dict[str, Any]:
         """What the request says, as arguments of `SeenRequest`."""
-        partitions = tuple(self._seen(name, each) for name, _, each in self._batches())
+        partitions = tuple(seen_batch(name, each.number, self._records(each)) for name, _, each in self._batches())
         request = self._request
         return {"acks": request.acks, "transactional_id": request.transactional_id, "partitions": partitions}
 
@@ -72,19 +72,8 @@ class ProduceCall(_BatchCall):
             for each in topic.partitions:
                 yield name, topic, each
 
-    def _seen(self, name: str, batch: produce.Partition) -> SeenPartition:
-        if batch.end - batch.start < HEADER_SIZE or self._frame[batch.start + _MAGIC_POSITION] != MAGIC_V2:
-            return SeenPartition(topic=name, partition=batch.number)
-        header = parse_header(self._frame, batch.start)
-        is_idempotent = header.producer_id >= 0
-        return SeenPartition(
-            topic=name,
-            partition=batch.number,
-            records=header.record_count,
-            producer_id=header.producer_id if is_idempotent else None,
-            sequence=header.base_sequence if is_idempotent else None,
-            checksum=header.crc,
-        )
+    def _records(self, batch: produce.Partition) -> memoryview:
+        return memoryview(self._frame)[batch.start : batch.end]
 
     def refuse(self, rule: FaultRule) -> Awaitable[Parts | None]:
         """The appender learns of each refusal, so that the producer's later batches do not overtake this one."""
@@ -93,8 +82,7 @@ class ProduceCall(_BatchCall):
         rest: list[produce.Topic] = []
         for place, (name, topic, each) in enumerate(self._batches()):
             if rule.fails(name, each.number):
-                records = memoryview(self._frame)[each.start : each.end]
-                batch = PartitionProduce(name, topic.topic_id, each.number, None, records)
+                batch = PartitionProduce(name, topic.topic_id, each.number, None, self._records(each))
                 refused[place] = broker.replica_manager.appender.refuse_batch(
                     batch, error, error.message, broker.clock.monotonic_ms()
                 )
@@ -125,10 +113,10 @@ class ProduceCall(_BatchCall):
         if response is None:
             return request
         partitions = tuple(
-            replace(seen, offset=outcome.base_offset, error=_error_name(outcome.error))
+            replace(seen, offset=outcome.base_offset, error=error_name(outcome.error))
             for seen, outcome in zip(request.partitions, self._outcomes(response), strict=True)
         )
-        return replace(request, partitions=partitions, error=_first_error(partitions))
+        return replace(request, partitions=partitions, error=first_error(partitions))
 
     def _outcomes(self, response: Parts) -> list[ProduceOutcome]:
         version = self._route.version
@@ -216,7 +204,7 @@ class FetchCall(_BatchCall):
         partitions = tuple(
             _fetched(each, *results.get((each.topic, each.partition), (0, 0))) for each in request.partitions
         )
-        return replace(request, partitions=partitions, error=_error_name(error) or _first_error(partitions))
+        return replace(request, partitions=partitions, error=error_name(error) or first_error(partitions))
 
 
 def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, int]:
@@ -236,7 +224,7 @@ def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, int]:
 
 def _fetched(asked: SeenPartition, error: int, end_offset: int) -> SeenPartition:
     return replace(
-        asked, error=_error_name(error), records=max(0, end_offset - (asked.offset or 0)) if end_offset else 0
+        asked, error=error_name(error), records=max(0, end_offset - (asked.offset or 0)) if end_offset else 0
     )
 
 
@@ -253,11 +241,3 @@ def _response_of(result: Parts | Deferred | None) -> Awaitable[Parts | None]:
 
 async def _finished(deferred: Deferred) -> Parts | None:
     return deferred.finish(await deferred.future)
-
-
-def _error_name(number: int) -> str | None:
-    return ErrorCode.of(number).name if number else None
-
-
-def _first_error(partitions: Sequence[SeenPartition]) -> str | None:
-    return next((each.error for each in partitions if each.error), None)

@@ -83,6 +83,7 @@ _RAFT_OPTIONS: Final[Options] = (
 )
 _OBSERVER_OPTIONS: Final[Options] = (
     *_CHANNEL,
+    ("grpc.primary_user_agent", "klamm/klamm-status"),  # its client id, which keeps it out of the faults of tests
     ("grpc.use_local_subchannel_pool", 1),  # a new channel to a restarted node must not wait out an old back-off
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 500),
