@@ -168,7 +168,7 @@ class Appender:
             request.topic, request.topic_id, request.partition, request.current_leader_epoch
         )
         if isinstance(found, ErrorCode):
-            return self.refuse_batch(request, found, found.message, now_ms), None, None
+            return self._refuse(request, found, found.message, now_ms), None, None
         partition, leader = found
         state = leader.state
         if acks not in (ACKS_ALL, 0, 1):
@@ -176,7 +176,7 @@ class Appender:
             return ProduceOutcome(ErrorCode.INVALID_REQUIRED_ACKS, ErrorCode.INVALID_REQUIRED_ACKS.message), None, None
         if acks == ACKS_ALL and state.under_min_isr:
             message = f"{state.in_sync_count} in sync, min.insync.replicas is {state.min_isr}"
-            return self.refuse_batch(request, ErrorCode.NOT_ENOUGH_REPLICAS, message, now_ms), None, None
+            return self._refuse(request, ErrorCode.NOT_ENOUGH_REPLICAS, message, now_ms), None, None
         if self._workarounds.active and (refused := self._workarounds.before_append(request, partition, now_ms)):
             partition.traffic.produce_failed()
             return refused, None, None
@@ -195,9 +195,9 @@ class Appender:
             return refused, None, None
         except KafkaStorageError as error:
             partition.suspend(error)
-            return self.refuse_batch(request, error.error_code, str(error), now_ms), None, None
+            return self._refuse(request, error.error_code, str(error), now_ms), None, None
         except NotLeaderOrFollowerError as error:
-            return self.refuse_batch(request, error.error_code, str(error), now_ms), None, None
+            return self._refuse(request, error.error_code, str(error), now_ms), None, None
         except KafkaError as error:
             partition.traffic.produce_failed()
             return refusal(error, self._clock), None, None
@@ -215,7 +215,7 @@ class Appender:
             return outcome, None, None
         return outcome, leader, required
 
-    def refuse_batch(self, request: PartitionProduce, error: ErrorCode, message: str, now_ms: int) -> ProduceOutcome:
+    def _refuse(self, request: PartitionProduce, error: ErrorCode, message: str, now_ms: int) -> ProduceOutcome:
         """Refuses a batch for a temporary reason, so that the client will send it again."""
         partition = self._partitions.get(request.topic, request.partition)
         if partition is not None:
@@ -448,8 +448,8 @@ class Appender:
         return self._append(request, acks, self._clock.monotonic_ms(), self._clock.wall_ms(), prepared, guard)
 
     def refuse(self, request: PartitionProduce, error: ErrorCode, message: str) -> ProduceOutcome:
-        """Refuses a batch that had to wait. Called by `SlowAppends`."""
-        return self.refuse_batch(request, error, message, self._clock.monotonic_ms())
+        """Refuses a batch that had to wait in `SlowAppends`, or that a test has aimed a fault at."""
+        return self._refuse(request, error, message, self._clock.monotonic_ms())
 
     def topic_id_of(self, topic: str, partition: int) -> TopicId | None:
         """The topic id of the local replica that has this name now, if there is one."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from ...proto.errors import KafkaError
-from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, rule_of
+from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, rule_of
 from ...proto.testing.seen_request import KIT_CLIENT_PREFIX, SeenRequest
 from ...proto.transport.cancellation import end_tasks
 from .channel import Channel
@@ -41,7 +41,7 @@ class Agent:
         self._armed: list[ActiveFault] = []  # those that have hits left
         self._questions: dict[int, asyncio.Future[list[ActiveFault]]] = {}
         self._numbers = itertools.count(1)
-        self._id_prefix = f"{broker_id}.{os.getpid()}."
+        self._id_prefix = id_prefix(broker_id, os.getpid())
         self._running: set[asyncio.Task[None]] = set()
         # These take effect in the order of the messages, so they must not wait for a task.
         self._own_commands: dict[str, Callable[..., None]] = {
@@ -76,19 +76,17 @@ class Agent:
     def new_request_id(self) -> str:
         return f"{self._id_prefix}{next(self._numbers)}"
 
-    def faults_for(self, request: SeenRequest, *, after_work: bool) -> list[ActiveFault]:
-        """The faults that may hit the request at this point."""
-        return [
-            each
-            for each in self._armed
-            if each.rule.selector.matches(request) and each.rule.action.hits_response(request.api) == after_work
-        ]
+    def faults_for(self, request: SeenRequest) -> list[ActiveFault]:
+        """The faults that have hits left and match the request."""
+        return [each for each in self._armed if each.rule.selector.matches(request)]
 
-    def ask(self, request: SeenRequest, faults: list[ActiveFault]) -> asyncio.Future[list[ActiveFault]]:
-        """Lets the server count the request. The result has those of the faults that hit it."""
+    def ask(
+        self, request: SeenRequest, faults: list[ActiveFault], after_work: bool
+    ) -> asyncio.Future[list[ActiveFault]]:
+        """Lets the server count the request and choose among the faults. See `FaultTable.decide`."""
         number = next(self._numbers)
         answer = self._questions[number] = asyncio.get_running_loop().create_future()
-        self.send("ask", number, [each.id for each in faults], request)
+        self.send("ask", number, [each.id for each in faults], request, after_work)
         return answer
 
     # --- messages of the server ------------------------------------------------------------------------------

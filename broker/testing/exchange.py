@@ -29,6 +29,9 @@ class ActiveFault:
         self.rule = rule
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
+    def hits_response(self, api: str) -> bool:
+        return self.rule.action.hits_response(api)
+
     def end(self) -> None:
         """Lets all requests go on that wait because of it."""
         self.ended.set_result(None)
@@ -47,6 +50,7 @@ class Stream:
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.last: _Progress | None = None
+        self.is_cut = False  # the broker has closed the connection, not the client
         self.throttle: tuple[ActiveFault, float] | None = None  # no request begins until this time
 
     def serve(self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
@@ -69,6 +73,7 @@ class Exchange(Generic[Response]):
         self._progress = stream.last = _Progress(loop.create_future(), loop.create_future())
         self._work: asyncio.Future[Response] | None = None
         self._released: asyncio.Future[bool] | None = None  # the result is True if the request is dropped
+        self._due: list[ActiveFault] = []  # faults for the response, whose nth request has come
         self._reported: SeenRequest | None = None
         self._outcome: Outcome = "unanswered"
         self.is_held = False
@@ -113,27 +118,46 @@ class Exchange(Generic[Response]):
         if self._stream.throttle is not None:
             await self._wait(*self._stream.throttle)
         refusal = None
-        for fault in await self._hits(after_work=False):
+        for fault in await self._hits_before_work():
             refusal = await self._before_work(fault)
-        response = await self._do_work(refusal)
-        self.request = self._call.describe(self.request, response)
+        try:
+            response = await self._do_work(refusal)
+            self.request = self._call.describe(self.request, response)
+        finally:
+            if refusal is not None:
+                self._reach(refusal)
         done_at = time.monotonic()
-        if refusal is not None:
-            self._reach(refusal)
         if self._ahead is not None and not await self._ahead.answered:
-            raise self._lose("unanswered" if self.response.cancelled() else "response_lost")
+            raise self._lose("response_lost" if self._stream.is_cut else "unanswered")
         if not self.response.done():
-            for fault in await self._hits(after_work=True):
+            for fault in await self._hits_after_work(was_refused=refusal is not None):
                 response = await self._after_work(fault, response, done_at)
         return response
 
-    async def _hits(self, *, after_work: bool) -> list[ActiveFault]:
+    async def _hits_before_work(self) -> list[ActiveFault]:
+        """A fault that waits for the nth response counts the request now too, because it may never get a response."""
+        api = self.request.api
+        faults = [each for each in self._faults() if each.rule.selector.nth > 1 or not each.hits_response(api)]
+        chosen = await self._agent.ask(self.request, faults, after_work=False) if faults else []
+        self._due = [each for each in chosen if each.hits_response(api)]
+        return self._noted([each for each in chosen if each not in self._due])
+
+    async def _hits_after_work(self, *, was_refused: bool) -> list[ActiveFault]:
+        """The error of one fault must reach the client, so another one may only slow it down."""
         faults = [
             each
-            for each in self._agent.faults_for(self.request, after_work=after_work)
-            if each.rule.action.kind != "error" or self._call.can_fail(each.rule)
+            for each in self._faults()
+            if each.hits_response(self.request.api)
+            and (each.rule.selector.nth == 1 or each in self._due)
+            and (each.rule.action.only_slows or not was_refused)
         ]
-        hits = await self._agent.ask(self.request, faults) if faults else []
+        return self._noted(await self._agent.ask(self.request, faults, after_work=True) if faults else [])
+
+    def _faults(self) -> list[ActiveFault]:
+        faults = self._agent.faults_for(self.request)
+        return [each for each in faults if each.rule.action.kind != "error" or self._call.can_fail(each.rule)]
+
+    def _noted(self, hits: list[ActiveFault]) -> list[ActiveFault]:
         if hits:
             names = (self.request.fault, *(each.rule.action.as_code() for each in hits))
             self.request = replace(self.request, fault=", ".join(filter(None, names)))
@@ -162,6 +186,7 @@ class Exchange(Generic[Response]):
         """Returns the fault if its error takes the place of the work."""
         action = fault.rule.action
         if action.kind == "error":
+            self.request = replace(self.request, error=action.error)  # with acks=0 there is no response that says so
             return fault
         self._reach(fault)
         if action.kind == "delay":
@@ -217,6 +242,7 @@ class Exchange(Generic[Response]):
         if self._ahead is not None:
             await self._ahead.answered
         if not self.response.done():
+            self._stream.is_cut = True
             self.response.set_exception(error)
         _settle(self._progress.answered, False)
 

@@ -16,7 +16,7 @@ from ..rpc.service import Append
 from .call import error_of
 from .grpc_context import EndedCall
 from .grpc_messages import GrpcApi, add_refused, described, fail, fail_entries, request_fields, without
-from .seen_parts import error_name, first_error, seen_batch
+from .seen_parts import produced, seen_batch
 
 Outcomes = Sequence[ProduceOutcome]
 
@@ -154,11 +154,7 @@ class ProduceCall:
         return response
 
     def describe(self, request: SeenRequest, response: Outcomes) -> SeenRequest:
-        partitions = tuple(
-            replace(seen, offset=outcome.base_offset, error=error_name(outcome.error))
-            for seen, outcome in zip(request.partitions, response, strict=True)
-        )
-        return replace(request, partitions=partitions, error=first_error(partitions))
+        return produced(request, response)
 
 
 async def _merged(others: Awaitable[Outcomes] | None, refused: dict[int, ProduceOutcome]) -> Outcomes:

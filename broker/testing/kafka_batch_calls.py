@@ -23,7 +23,7 @@ from ..kafka.route import Deferred, Parts, Route
 from ..kafka.throttling import with_throttle_time
 from ..replication.partition_request import FetchOutcome, PartitionProduce, ProduceOutcome
 from .call import ConnectionCut, error_of
-from .seen_parts import error_name, first_error, seen_batch
+from .seen_parts import error_name, first_error, produced, seen_batch
 
 _PRODUCED: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _FETCHED: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
@@ -44,7 +44,11 @@ class _BatchCall:
         return _response_of(self._route.handle(self._frame, self._position, self._context))
 
     def can_fail(self, rule: FaultRule) -> bool:
-        return True
+        return bool(self.fields()["partitions"])
+
+    def fields(self) -> dict[str, Any]:
+        """What the request says, as arguments of `SeenRequest`."""
+        raise NotImplementedError
 
     def with_throttle(self, response: Parts | None, pause_ms: int) -> Parts | None:
         return None if response is None else with_throttle_time(self._route, response, pause_ms)
@@ -62,7 +66,6 @@ class ProduceCall(_BatchCall):
         self._names = [produce.name_of(each, context) for each in self._request.topics]
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
         partitions = tuple(seen_batch(name, each.number, self._records(each)) for name, _, each in self._batches())
         request = self._request
         return {"acks": request.acks, "transactional_id": request.transactional_id, "partitions": partitions}
@@ -83,9 +86,7 @@ class ProduceCall(_BatchCall):
         for place, (name, topic, each) in enumerate(self._batches()):
             if rule.fails(name, each.number):
                 batch = PartitionProduce(name, topic.topic_id, each.number, None, self._records(each))
-                refused[place] = broker.replica_manager.appender.refuse_batch(
-                    batch, error, error.message, broker.clock.monotonic_ms()
-                )
+                refused[place] = broker.replica_manager.appender.refuse(batch, error, error.message)
             else:
                 rest.append(topic._replace(partitions=[each]))
         others = produce.handle_any(self._frame, self._request._replace(topics=rest), self._context) if rest else None
@@ -93,18 +94,18 @@ class ProduceCall(_BatchCall):
 
     async def _merge(self, others: Awaitable[Parts | None], refused: dict[int, ProduceOutcome]) -> Parts:
         response = await others
-        self._close_if_no_response()
+        self._close_if_no_response(next(iter(refused.values())).error)
         return self._write(with_refused([] if response is None else self._outcomes(response), refused))
 
     def with_error(self, response: Parts | None, rule: FaultRule) -> Parts | None:
-        self._close_if_no_response()
+        self._close_if_no_response(error_of(rule))
         failed = ProduceOutcome(error_of(rule), error_of(rule).message)
         results = zip(self._batches(), self._outcomes(response or ()), strict=True)
         return self._write([failed if rule.fails(name, each.number) else done for (name, _, each), done in results])
 
-    def _close_if_no_response(self) -> None:
+    def _close_if_no_response(self, error: ErrorCode) -> None:
         if self._request.acks == 0:
-            raise ConnectionCut("a test has refused a produce request with acks=0")  # Kafka's only way to say so
+            raise ConnectionCut(f"produce with acks=0 failed: {error.name}")  # Kafka's only way to say so
 
     def _write(self, outcomes: Sequence[ProduceOutcome]) -> Parts:
         return produce.write_response(self._context, self._request, self._names, outcomes)
@@ -112,11 +113,7 @@ class ProduceCall(_BatchCall):
     def describe(self, request: SeenRequest, response: Parts | None) -> SeenRequest:
         if response is None:
             return request
-        partitions = tuple(
-            replace(seen, offset=outcome.base_offset, error=error_name(outcome.error))
-            for seen, outcome in zip(request.partitions, self._outcomes(response), strict=True)
-        )
-        return replace(request, partitions=partitions, error=first_error(partitions))
+        return produced(request, self._outcomes(response))
 
     def _outcomes(self, response: Parts) -> list[ProduceOutcome]:
         version = self._route.version
@@ -157,7 +154,6 @@ class FetchCall(_BatchCall):
         self._request = fetch_request.read_request(frame, position, route.version)
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
         partitions = tuple(
             SeenPartition(
                 topic=self._name(each.topic, each.topic_id), partition=each.partition, offset=each.fetch_offset

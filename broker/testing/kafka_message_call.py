@@ -17,7 +17,7 @@ from ..kafka.messages import class_name
 from ..kafka.route import Route, encoded_response
 from ..kafka.throttling import with_throttle_time
 from .call import error_of
-from .kafka_tree import Part, TopicNames, empty_response, merged, only, walk, with_error
+from .kafka_tree import Part, TopicNames, empty_response, has_parts, merged, only, walk, with_error
 
 _DESCRIBES_TOPICS: Final = frozenset({"metadata", "describe_topic_partitions"})
 """Their errors are always about a topic, and their responses are of no use without the rest."""
@@ -112,7 +112,7 @@ class MessageCall:
             return self._encoded(self._fail_result(self.start(), rule))
         nothing = empty_response(self._kind, self._request)
         rest = only(self._request, self._names, lambda topic, partition: not rule.fails(topic, partition))
-        if rest is None:
+        if rest is None or not has_parts(self._kind):
             return self._encoded(self._failed(nothing, rule))
         if self._api == "add_partitions_to_txn":  # it adds all partitions or none
             nothing = with_error(nothing, self._names, ErrorCode.OPERATION_NOT_ATTEMPTED, lambda part: part.is_leaf)
@@ -134,7 +134,9 @@ class MessageCall:
             if self._api in _DESCRIBES_TOPICS:
                 is_place = part.is_leaf or rule.selector.partition is None or rule.fails_whole_response
                 return part.topic is not None and is_place and rule.fails(part.topic, part.partition)
-            return rule.fails_whole_response or (part.is_leaf and rule.fails(part.topic, part.partition))
+            if rule.fails_whole_response or not has_parts(self._kind):
+                return True
+            return part.is_leaf and (self._api in _LISTS_OTHER_THINGS or rule.fails(part.topic, part.partition))
 
         return with_error(response, self._names, error_of(rule), fails)
 
@@ -149,7 +151,8 @@ class MessageCall:
             return replace(request, error=ErrorCode.of(number).name) if number else request
         message = self._decode(response)
         parts = list(walk(message, self._names))
-        error = next(filter(None, (each.error for each in parts)), None)
+        errors = [each.error for each in parts if each.error]
+        error = min(errors, key=lambda name: name == ErrorCode.OPERATION_NOT_ATTEMPTED.name, default=None)
         request = replace(request, error=error, member_id=getattr(message, "member_id", None) or request.member_id)
         if self._api == _HEARTBEAT:
             return request if message.assignment is None else self._assigned(request, message.assignment)

@@ -96,6 +96,11 @@ def only(request: Any, names: TopicNames, selects: Selects, topic: str | None = 
     return dataclasses.replace(request, **lists) if any(lists.values()) else None
 
 
+def has_parts(kind: Any) -> bool:
+    """True if a response of this class lists parts that have errors of their own."""
+    return bool(_shape(kind).lists)
+
+
 def empty_response(kind: Any, request: Any) -> Any:
     """A response of class `kind` that lists what the request lists, without results or errors."""
     shape = _shape(kind)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, Buffer, batches, parse_header
-from ...proto.testing.seen_request import SeenPartition
+from ...proto.testing.seen_request import SeenPartition, SeenRequest
+from ..replication.partition_request import ProduceOutcome
 
 _MAGIC_POSITION: Final = 16
 
@@ -26,6 +28,15 @@ def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
         sequence=header.base_sequence if is_idempotent else None,
         checksum=header.crc,
     )
+
+
+def produced(request: SeenRequest, outcomes: Sequence[ProduceOutcome]) -> SeenRequest:
+    """A produce request with its results. A batch keeps its offset if a fault has put an error in place of that."""
+    partitions = tuple(
+        replace(seen, error=error_name(outcome.error)) if outcome.error else replace(seen, offset=outcome.base_offset)
+        for seen, outcome in zip(request.partitions, outcomes, strict=True)
+    )
+    return replace(request, partitions=partitions, error=first_error(partitions))
 
 
 def fetched_count(records: Buffer, fetch_offset: int) -> int:

@@ -18,7 +18,6 @@ _NOT_DONE: Final = frozenset({
     "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS", "CONCURRENT_TRANSACTIONS",
 })  # fmt: skip
 """A broker gives these to a write that came too early or to the wrong place. The client sends it again."""
-_SLOWING: Final = frozenset({"delay", "throttle"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,24 +87,29 @@ class FaultTable:
             self.remove(each.id)
         self.listed = []
 
-    def decide(self, fault_ids: Sequence[int], request: SeenRequest) -> list[CountedFault]:
+    def decide(self, fault_ids: Sequence[int], request: SeenRequest, *, after_work: bool) -> list[CountedFault]:
         """Counts a request for these faults, and returns those that hit it, in the order in which they act.
 
         Delays and throttles add to the others. Of the others only the oldest hits; the rest wait for the next request.
+        A fault that waits for the nth response counts requests before their work. It is returned then if its time has
+        come, and the broker asks about it again after the work.
         """
-        slowing: list[CountedFault] = []
+        chosen: list[CountedFault] = []
         other: list[CountedFault] = []
         for fault in (self._faults[each] for each in fault_ids):
-            if not fault.is_armed:
+            selector, action = fault.rule.selector, fault.rule.action
+            if fault.is_armed and not (after_work and selector.nth > 1):
+                fault.matched += 1
+            if not fault.is_armed or fault.matched < selector.nth:
                 continue
-            fault.matched += 1
-            selector, is_slowing = fault.rule.selector, fault.rule.action.kind in _SLOWING
-            if fault.matched < selector.nth or (other and not is_slowing) or _was_not_done(fault.rule, request):
+            if action.hits_response(request.api) and not after_work:
+                chosen.append(fault)
+            elif (other and not action.only_slows) or _was_not_done(fault.rule, request):
                 continue
-            if fault.random.random() < selector.rate:
+            elif fault.random.random() < selector.rate:
                 fault.hits += 1
-                (slowing if is_slowing else other).append(fault)
-        return slowing + other
+                (chosen if action.only_slows else other).append(fault)
+        return chosen + other
 
 
 def _was_not_done(rule: FaultRule, request: SeenRequest) -> bool:

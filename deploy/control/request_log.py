@@ -44,9 +44,10 @@ class RequestLog:
         self.count += 1
         return True
 
-    def cut_short(self, broker: int) -> list[SeenRequest]:
+    def cut_short(self, id_prefix: str) -> list[SeenRequest]:
         """The last reports of a broker that has ended: it will not answer its pending requests."""
-        return [replace(each, outcome="unanswered") for each in self._pending.values() if each.broker == broker]
+        self._forgotten = {each for each in self._forgotten if not each.startswith(id_prefix)}
+        return [replace(each, outcome="unanswered") for key, each in self._pending.items() if key.startswith(id_prefix)]
 
     def all(self) -> list[SeenRequest]:
         """In the order in which they began."""

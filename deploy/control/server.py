@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, Final, Unpack
 
 from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
-from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, request_of
+from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
 from ...proto.testing.seen_request import SeenRequest
 from ..machine.errors import NodeStateError
 from .broker_link import BrokerLink, Reply
 from .broker_links import BrokerLinks
 from .fault import Fault
-from .fault_table import FaultStatus, FaultTable
+from .fault_table import CountedFault, FaultStatus, FaultTable
 from .request_log import RequestLog
 from .rule_check import check_rule, check_selector
 
@@ -191,8 +191,8 @@ class ControlServer:
         match message:
             case ["seen", request]:
                 self._record(request_of(request))
-            case ["ask", number, fault_ids, request]:
-                self._decide(link, number, fault_ids, request_of(request))
+            case ["ask", number, fault_ids, request, after_work]:
+                self._answer(link, number, self._faults.decide(fault_ids, request_of(request), after_work=after_work))
             case ["reached", fault_id, request]:
                 self._reach(fault_id, request_of(request))
             case ["done", number, result, error]:
@@ -201,8 +201,7 @@ class ControlServer:
                 link.broker_id, link.pid = broker_id, pid
                 self._send_faults(link)
 
-    def _decide(self, link: BrokerLink, number: int, fault_ids: list[int], request: SeenRequest) -> None:
-        hits = self._faults.decide(fault_ids, request)
+    def _answer(self, link: BrokerLink, number: int, hits: list[CountedFault]) -> None:
         link.send("hits", number, [each.id for each in hits])
         if not all(each.is_armed for each in hits):
             for each in self._links.connected():
@@ -228,7 +227,8 @@ class ControlServer:
     def _lose(self, link: BrokerLink) -> None:
         if link.broker_id is None:
             return
-        for request in self._log.cut_short(link.broker_id):
+        prefix = id_prefix(link.broker_id, link.pid)
+        for request in self._log.cut_short(prefix):
             self._record(request)
         for fault in self._faults.listed:
-            fault.held = {key: each for key, each in fault.held.items() if each.broker != link.broker_id}
+            fault.held = {key: each for key, each in fault.held.items() if not key.startswith(prefix)}

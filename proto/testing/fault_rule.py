@@ -88,6 +88,11 @@ class Action:
         """True if the broker keeps the request until the control server releases or drops it."""
         return self.kind not in _ENDS_BY_ITSELF
 
+    @property
+    def only_slows(self) -> bool:
+        """True if other faults may hit the same request."""
+        return self.kind in ("delay", "throttle")
+
     def hits_response(self, api: str) -> bool:
         """True if the broker does the work before this happens. A refused fetch has no work that could be done."""
         if self.kind == "error" and api == "Fetch":

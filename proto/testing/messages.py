@@ -3,7 +3,7 @@
     broker to server                             server to broker
     hello   broker id, pid                       call  number, command, arguments
     seen    request                              hits  number of the question, fault ids
-    ask     number, fault ids, request
+    ask     number, fault ids, request, after work
     reached fault id, request
     done    number of the call, result, error
 
@@ -43,6 +43,11 @@ _ENCODER: Final = json.JSONEncoder(separators=(",", ":"), default=_plain, check_
 def encode(*message: Any) -> bytes:
     """One line. It may contain requests and rules, which `request_of` and `rule_of` restore."""
     return _ENCODER.encode(message).encode() + b"\n"
+
+
+def id_prefix(broker_id: int, pid: int) -> str:
+    """How the ids of the requests to one run of a broker begin."""
+    return f"{broker_id}.{pid}."
 
 
 def request_of(values: list[Any]) -> SeenRequest:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +18,7 @@ from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.kafka.context import BrokerContext
 from klamm.broker.kafka.listener import KafkaListener
+from klamm.broker.kafka.route import Routes, plain_routes
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
@@ -51,7 +52,9 @@ class Serving:
 
 
 @asynccontextmanager
-async def serving(context: BrokerContext, config: KafkaConfig = LISTEN) -> AsyncIterator[Serving]:
+async def serving(
+    context: BrokerContext, config: KafkaConfig = LISTEN, routes: Callable[[int], Routes] = plain_routes
+) -> AsyncIterator[Serving]:
     """Listens on a free port, and stops the listener at the end.
 
     Clients have all the time for a login, unless the test says otherwise. With the usual limit, a test that waits for
@@ -59,7 +62,7 @@ async def serving(context: BrokerContext, config: KafkaConfig = LISTEN) -> Async
     """
     if config.login_seconds_max == LISTEN.login_seconds_max:
         config = replace(config, login_seconds_max=3_600.0)
-    listener = KafkaListener(config)
+    listener = KafkaListener(config, routes)
     ports = listener.bind()
     await listener.serve(context)
     try:

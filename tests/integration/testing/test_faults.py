@@ -66,7 +66,6 @@ def test_a_paused_broker_keeps_no_call_waiting_and_gets_the_fault_later(klamm: K
     fault = klamm.slow_broker(2, 0.01)
     assert klamm.requests() == []
     klamm.cluster.resume(2)
-    klamm.requests()  # broker 2 has read its messages now
     producer = producer_of(klamm, **{"bootstrap.servers": klamm.cluster.layout.node(2).kafka_address})
     assert producer.list_topics(timeout=30)
     assert fault.wait().broker == 2
