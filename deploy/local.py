@@ -7,15 +7,12 @@
 
 No process and no folder is left behind. The nodes end with the `with` block, and if this process is killed, a small
 reaper process ends them (`reaper.py`). For the cluster of `klamm up`, which keeps running, see `standing_cluster.py`.
+
+A test can afford a cluster of its own, because the next one starts while it runs (`spare_cluster.py`).
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
-import subprocess
-import tempfile
-import uuid
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -23,34 +20,22 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
 from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
-from ..proto.transport.node_network import TCP
 from .control.server import ControlServer
-from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
 from .machine.errors import ClusterStateError, check_operating_system
 from .machine.launcher import LAUNCHER
-from .machine.layout import (
-    CONTROLLER,
-    ClusterLayout,
-    NodeSpec,
-    check_broker_config,
-    check_new_folder,
-    lay_out,
-    local_network,
-    process_count,
-)
+from .machine.layout import CONTROLLER, ClusterLayout, NodeSpec, check_broker_config, check_new_folder
 from .machine.local_status import local_status, node_statuses
-from .machine.node_process import LOG_DIR_LOST, Command, NodeProcess, ProcessState, dismiss_reaper, node_command
-from .machine.node_sockets import remove_sockets
+from .machine.node_process import LOG_DIR_LOST, Command, ProcessState, node_command
 from .machine.node_warnings import log_sizes, warnings_since
 from .machine.polling import monotonic
-from .machine.ports import PortReservation
-from .machine.quorum_formation import load_or_draw_quorum_id
 from .machine.readiness import await_cluster, await_metadata, await_unfenced
 from .machine.security_files import ADMIN, APP
 from .machine.settings import sort_settings
 from .machine.waiting import WAIT_SECONDS_MAX, Condition, wait_until
+from .owned_cluster import ClusterArguments, OwnedCluster
+from .spare_cluster import SPARE, can_be_spare
 
 if TYPE_CHECKING:
     from ..proto.broker_pb2 import PartitionDescription
@@ -82,6 +67,7 @@ class LocalCluster:
         over_tcp: bool = False,
         secure: bool = False,
         testing: bool = False,
+        spare: bool = True,
         host: str = "127.0.0.1",
         command: Command = node_command,
     ) -> None:
@@ -100,6 +86,8 @@ class LocalCluster:
         With `secure`, clients need TLS and a login, and may do only what they are allowed to. See `client_settings`.
 
         With `testing`, the brokers record the requests of clients and take faults. See `control`.
+
+        With `spare=False`, no further cluster is started ahead for a next test. Use it if this one is the only one.
         """
         check_operating_system()
         if brokers < 0 or controllers < 1:
@@ -114,41 +102,24 @@ class LocalCluster:
         check_broker_config(self._settings.brokers)
         if data_folder is not None:
             check_new_folder(Path(data_folder))
-        self._token = uuid.uuid4().hex
-        self._is_temporary = data_folder is None
-        folder = Path(tempfile.gettempdir()) / f"klamm-{self._token[:12]}" if data_folder is None else Path(data_folder)
-        quorum_id = self._token if data_folder is None else load_or_draw_quorum_id(folder)
-        processes = process_count(brokers=brokers, controllers=controllers, combined=combined)
-        self._reservations = [PortReservation(host) for _ in range(controllers + 2 * brokers + processes)]
-        ports = [reservation.port for reservation in self._reservations]
-        self._layout = lay_out(
-            folder.absolute(),
-            host=host,
-            controller_ports=ports[:controllers],
-            broker_ports=ports[controllers : controllers + brokers],
-            kafka_ports=ports[controllers + brokers : controllers + 2 * brokers],
-            http_ports=ports[controllers + 2 * brokers :],
-            broker_config=self._settings.brokers,
-            controller_config=self._settings.controllers,
-            quorum_id=quorum_id,
-            racks=racks,
+        self._arguments = ClusterArguments(
+            brokers=brokers,
+            controllers=controllers,
+            data_folder=None if data_folder is None else Path(data_folder),
+            settings=self._settings,
+            racks=tuple(racks),
             combined=combined,
-            network=TCP if over_tcp else local_network(folder),
+            over_tcp=over_tcp,
             secure=secure,
             testing=testing,
-        )
-        self._control = ControlServer(self._layout.control_socket) if testing else None
-        self._processes = ClusterProcesses(
-            self._layout,
+            host=host,
             command=command,
-            environment={reaper.TOKEN_VARIABLE: self._token},
-            on_spawn=self._tell_reaper,
-            launcher=LAUNCHER,
         )
-        self._use_of_launcher = contextlib.ExitStack()
-        self._reaper: subprocess.Popen[bytes] | None = None
+        # None as long as a spare cluster will do: until the start, unless somebody asks for an address before.
+        self._own = None if spare and can_be_spare(self._arguments) else OwnedCluster(self._arguments)
+        self._was_spare = False
         self._observer: ClusterObserver | None = None
-        self._users = ClusterUsers(self._layout, lambda: self.observer)
+        self._known_users: ClusterUsers | None = None
         self._closed = False
         self._log_sizes: dict[Path, int] = {}
 
@@ -157,7 +128,8 @@ class LocalCluster:
         return f"<LocalCluster {size}, Kafka at {self.kafka_bootstrap_servers}, gRPC at {self.bootstrap_servers}>"
 
     def __enter__(self) -> Self:
-        self._log_sizes = log_sizes(self._layout.nodes)
+        if self._own is not None:
+            self._log_sizes = log_sizes(self._layout.nodes)
         return self.start()
 
     def __exit__(
@@ -167,7 +139,7 @@ class LocalCluster:
         if error is not None and (lines := warnings_since(self._layout.nodes, self._log_sizes)):
             error.add_note("\n  ".join(("The nodes of the cluster have warned:", *lines)))
         try:
-            if not self._is_temporary:
+            if self._arguments.data_folder is not None:
                 self.stop()
         finally:
             self.close()
@@ -220,9 +192,9 @@ class LocalCluster:
 
         :raises ClusterStateError: the cluster was not created with `testing=True`
         """
-        if self._control is None:
+        if self._owned.control is None:
             raise ClusterStateError("faults, requests and moved time need a cluster that has testing=True")
-        return self._control
+        return self._owned.control
 
     @property
     def observer(self) -> ClusterObserver:
@@ -244,26 +216,24 @@ class LocalCluster:
         """
         if self._closed:
             raise ClusterStateError("this cluster was closed; create a new one")
-        if self._reaper is None:
-            self._start_reaper()
-            LAUNCHER.keep()
-            self._use_of_launcher.enter_context(LAUNCHER.use())
-        self._layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        takes_part_in_spares = self._own is None
+        if takes_part_in_spares:
+            self._own = SPARE.take(self._arguments, timeout_s)
+            self._was_spare = self._own is not None
         try:
-            self._start_control()
-            down = [spec for spec in self._layout.nodes if self._processes.state(spec) is ProcessState.DOWN]
-            orders = self._processes.order(down)
+            self._owned.order()
             observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
-            started = self._processes.confirm(orders)
-            self._processes.await_ready(started, timeout_s=timeout_s)
+            self._owned.await_ready(timeout_s)
             if wait or self._lacks_settings:
                 await_cluster(self._layout, observer, deadline=monotonic() + timeout_s)
             if self._lacks_settings:
                 self._apply_cluster_settings()
+            LAUNCHER.import_ahead()
+            if takes_part_in_spares:
+                SPARE.note_start(self._arguments)
         except BaseException:
             self.close()
             raise
-        LAUNCHER.import_ahead()
         return self
 
     def _apply_cluster_settings(self) -> None:
@@ -294,15 +264,10 @@ class LocalCluster:
             return
         self._closed = True
         self._forget_connections()
-        self._processes.kill_all()
-        if self._control is not None:
-            self._control.close()
-        self._use_of_launcher.close()
-        for reservation in self._reservations:
-            reservation.close()
-        remove_sockets(self._layout.network)
-        if self._reaper is not None and dismiss_reaper(self._reaper) != 0:
-            raise ClusterStateError(f"some files of the cluster could not be removed; see {self._layout.folder}")
+        if self._was_spare:
+            SPARE.close_behind(self._owned)
+        else:
+            self._owned.close()
 
     # --- one node ------------------------------------------------------------------------------------------------
 
@@ -353,7 +318,7 @@ class LocalCluster:
         """
         spec = self._layout.node(node)
         self._forget(spec)
-        self._start_control()
+        self._owned.start_control()
         self._processes.await_ready(
             self._processes.spawn([spec], [LOG_DIR_LOST] if log_dir_lost else ()), timeout_s=timeout_s
         )
@@ -449,27 +414,27 @@ class LocalCluster:
         """
         self._users.allow(user, operations, topic, group, transactional_id)
 
-    # --- the reaper ----------------------------------------------------------------------------------------------
+    # --- its parts -----------------------------------------------------------------------------------------------
 
-    def _start_reaper(self) -> None:
-        arguments = [str(os.getpid()), self._token, *([str(self._layout.folder)] if self._is_temporary else [])]
-        self._reaper = subprocess.Popen(
-            [*reaper.PYTHON, reaper.__file__, *arguments],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            start_new_session=True,
-        )
+    @property
+    def _owned(self) -> OwnedCluster:
+        if self._own is None:
+            self._own = OwnedCluster(self._arguments)
+        return self._own
 
-    def _tell_reaper(self, node: NodeProcess) -> None:
-        assert self._reaper is not None and self._reaper.stdin is not None  # start() has created it
-        self._reaper.stdin.write(f"{node.identity.pid} {node.identity.start_time}\n".encode())
-        self._reaper.stdin.flush()
+    @property
+    def _layout(self) -> ClusterLayout:
+        return self._owned.layout
 
-    def _start_control(self) -> None:
-        if self._control is not None:
-            self._control.start()  # again after `stop`, which removes all sockets
+    @property
+    def _processes(self) -> ClusterProcesses:
+        return self._owned.processes
+
+    @property
+    def _users(self) -> ClusterUsers:
+        if self._known_users is None:
+            self._known_users = ClusterUsers(self._layout, lambda: self.observer)
+        return self._known_users
 
     def _forget(self, spec: NodeSpec) -> None:
         for each in self._layout.in_process_of(spec):

@@ -279,7 +279,7 @@ def klamm_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
     """A running LocalCluster that all tests of the session share. Nodes that a test breaks are brought back."""
     from .local import LocalCluster
 
-    with LocalCluster(*_size(pytestconfig, controllers=3)) as cluster:
+    with LocalCluster(*_size(pytestconfig, controllers=3), spare=False) as cluster:
         yield cluster
 
 

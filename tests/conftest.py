@@ -2,6 +2,7 @@
 
 import functools
 import gc
+import os
 import signal
 import sys
 from collections.abc import Generator
@@ -32,6 +33,8 @@ for ignored, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SI
         signal.signal(ignored, handler)
 
 LAUNCHER.keep()  # the clusters of all tests in this process share it
+# Few tests here are followed by one with the same cluster, so a spare would mostly cost processor time.
+os.environ.setdefault("KLAMM_SPARE_CLUSTER", "0")
 
 FIRST_FOLDERS = {"readme": 0, "smoke": 1, "integration": 1, "contract": 1, "simulator": 1}
 """The folders whose files take longest, with their rank: the README's take minutes, some of the others one minute."""

@@ -58,7 +58,9 @@ def run_failover_demo(*, plain: bool, keep: Path | None = None, lines_max: int |
     """
     began = time.monotonic()
     print("Starting 3 controllers and 3 brokers ...", flush=True)
-    with LocalCluster(data_folder=keep, broker_config=BROKER_CONFIG, controller_config=CONTROLLER_CONFIG) as cluster:
+    with LocalCluster(
+        data_folder=keep, broker_config=BROKER_CONFIG, controller_config=CONTROLLER_CONFIG, spare=False
+    ) as cluster:
         print(f"The cluster is running after {time.monotonic() - began:.1f} s. Bootstrap servers of Klamm clients:")
         print(f"  {cluster.bootstrap_servers}", flush=True)
         body = read_body(lines_max=lines_max)

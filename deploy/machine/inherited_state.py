@@ -42,8 +42,12 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
         root = os.readlink(f"{own}/root")
     except (OSError, AttributeError):
         return None
-    variables = {name: value for name, value in {**_DEFAULTS, **environment}.items() if name not in _NO_MATTER}
-    return lines, files, namespaces, scheduling, root, variables
+    return lines, files, namespaces, scheduling, root, variables_that_matter(environment)
+
+
+def variables_that_matter(environment: Mapping[str, str]) -> dict[str, str]:
+    """The part of `inherited_state` that every system tells."""
+    return {name: value for name, value in {**_DEFAULTS, **environment}.items() if name not in _NO_MATTER}
 
 
 def _content(path: str) -> bytes:

@@ -56,7 +56,7 @@ class LaunchOrder:
 
 
 def send_import_ahead(launcher: socket.socket) -> None:
-    """Has the launcher import, while it is idle, what nodes import at first use. :raises OSError: it has ended"""
+    """Has the launcher import what nodes import at first use. :raises OSError: it has ended"""
     launcher.sendall(_LENGTH.pack(0))
 
 

@@ -129,6 +129,8 @@ class _Launcher:
     def __init__(self, environment: Mapping[str, str], state: object) -> None:
         self.state = state
         self.is_usable = True
+        self._programs: set[str] = set()
+        self._has_new_programs = False
         self._socket, theirs = socket.socketpair()
         self._socket.settimeout(_RESPONSE_SECONDS_MAX)
         # The reaper of a cluster kills whatever has the cluster's token.
@@ -159,6 +161,8 @@ class _Launcher:
         return any(node.is_running for node in self.nodes)
 
     def order(self, order: LaunchOrder, log: IO[bytes]) -> OrderedProcess:
+        self._has_new_programs |= order.command[len(PYTHON)] not in self._programs
+        self._programs.add(order.command[len(PYTHON)])
         stdout, their_stdout = os.pipe()
         status_fd, their_status_fd = os.pipe()
         process = OrderedProcess(self, os.fdopen(stdout, "rb"), os.fdopen(status_fd, "rb"))
@@ -173,8 +177,10 @@ class _Launcher:
         return process
 
     def import_ahead(self) -> None:
-        with contextlib.suppress(OSError):  # it has ended, which the next order will notice
-            send_import_ahead(self._socket)
+        if self._has_new_programs:
+            self._has_new_programs = False
+            with contextlib.suppress(OSError):  # it has ended, which the next order will notice
+                send_import_ahead(self._socket)
 
     def kill(self) -> None:
         self._process.kill()
@@ -247,7 +253,7 @@ class SharedLauncher:
             return None if launcher is None else launcher.order(LaunchOrder(command, str(folder), environment), log)
 
     def import_ahead(self) -> None:
-        """Has the launchers import, while they are idle, what the nodes of later clusters would import at first use."""
+        """Has the launchers import what the nodes of later clusters would import at first use."""
         with self._lock:
             for launcher in self._launchers:
                 launcher.import_ahead()

@@ -187,11 +187,16 @@ def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: 
 
 def dismiss_reaper(reaper: subprocess.Popen[bytes]) -> int:
     """Lets the reaper of this process clean up now, and returns its exit code (see `reaper.py`)."""
+    tell_reaper_to_end(reaper)
+    return reaper.wait()
+
+
+def tell_reaper_to_end(reaper: subprocess.Popen[bytes]) -> None:
+    """Like `dismiss_reaper`, but does not wait."""
     assert reaper.stdin is not None
     with contextlib.suppress(BrokenPipeError):
         reaper.stdin.write(END)  # closing the pipe is not enough, because a fork of this process may have it open, too
         reaper.stdin.close()
-    return reaper.wait()
 
 
 def log_tail(spec: NodeSpec, lines: int = LOG_TAIL_LINES) -> str:

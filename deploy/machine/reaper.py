@@ -1,6 +1,6 @@
 """The reaper: kills the nodes of a cluster and removes its folder when the owner of the cluster has ended.
 
-It is a separate script that runs as `python -I -S reaper.py OWNER_PID TOKEN [FOLDER]` and only imports the standard
+It is a separate script that runs as `python -I -S reaper.py OWNER_PID TOKEN [FOLDER...]` and only imports the standard
 library, so that it starts in 10 ms and needs little memory. Where there is no /proc it asks psutil.
 
 The owner writes a line "PID START_TIME" for each node to its standard input, and "end" to make it clean up now. When
@@ -34,6 +34,8 @@ TOKEN_VARIABLE = "KLAMM_CLUSTER_TOKEN"
 """Set in the environment of all nodes. It identifies nodes that were started but not yet reported."""
 KILL_SECONDS_MAX = 10.0
 END = b"end\n"
+ENDED_SUFFIX = ".ended"
+"""An owner that does not wait for the reaper adds this to the name of the folder."""
 HAS_PROC = os.path.isdir("/proc/self")
 PYTHON = (sys.executable, "-I", "-S") if HAS_PROC else (sys.executable, "-P")
 """The start of the reaper's command line. With -S it would not find psutil."""
@@ -97,12 +99,13 @@ def processes_with_token(token: str) -> set[tuple[int, str]]:
 def main(arguments: list[str]) -> int:
     """Waits until the owner has ended, and then cleans up."""
     owner_pid, token = int(arguments[0]), arguments[1]
-    folder = arguments[2] if len(arguments) > 2 else None
+    folders = [folder + suffix for folder in arguments[2:] for suffix in ("", ENDED_SUFFIX)]
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     nodes = _nodes_when_owner_is_gone(owner_pid)
     all_gone = _kill(nodes, token)
-    return 0 if _remove(folder) and all_gone else 1
+    removed = [_remove(folder) for folder in folders]
+    return 0 if all(removed) and all_gone else 1
 
 
 def _nodes_when_owner_is_gone(owner_pid: int) -> set[tuple[int, str]]:
@@ -133,8 +136,8 @@ def _kill(nodes: set[tuple[int, str]], token: str) -> bool:
     return False
 
 
-def _remove(folder: str | None) -> bool:
-    if folder is None or not os.path.lexists(folder):
+def _remove(folder: str) -> bool:
+    if not os.path.lexists(folder):
         return True
     import shutil  # imported here, because it takes longer than everything else, and the owner waits for the start
 

@@ -5,7 +5,7 @@ nodes of a cluster, and the nodes share the memory. LocalCluster and `klamm up` 
 and send their orders through the socket DESCRIPTOR. It ends when the other end is closed; its nodes go on.
 
 The first nodes get only what they need to become ready. If more clusters may follow, the launcher then imports what the
-requests of clients need, in small steps between orders, and later nodes have that from the start.
+requests of clients need, and later nodes have that from the start. Between its steps it reports the exits of nodes.
 
 A node must not notice that it is a fork. It gets the session, folder, environment, arguments and files of its order,
 and inherits everything else from the program that started the launcher. What a process draws at random must differ
@@ -77,7 +77,8 @@ class Launcher:
                 if received is None:
                     return None
                 if received == IMPORT_AHEAD:
-                    self._steps_ahead = self._steps_ahead or import_ahead()
+                    self._steps_ahead = import_ahead()
+                    self._poll.unregister(self._owner)  # the next nodes should have all of it
                     continue
                 order, (stdout, stderr, status_fd) = received
                 if self._fork(order, status_fd):
@@ -93,6 +94,7 @@ class Launcher:
             next(self._steps_ahead)
         except Exception:  # noqa: BLE001 - the end of the steps, or an error that the node shows if it needs the module
             self._steps_ahead = None
+            self._poll.register(self._owner, select.POLLIN)
             self._cache.save()
 
     def _fork(self, order: LaunchOrder, status_fd: int) -> bool:

@@ -45,14 +45,21 @@ class Kit:
         controllers: int = 1,
         settings: Mapping[str, object] | None = None,
         secure: bool = False,
+        spare: bool = True,
     ) -> None:
         """Without a `cluster`, the kit has one of its own, which `with` starts and removes.
 
-        `settings` are any of docs/configuration.md. With `secure`, clients need TLS, a login and rights.
+        `settings` are any of docs/configuration.md. With `secure`, clients need TLS, a login and rights. With
+        `spare=False`, no further cluster is started ahead for a next test.
         """
         self._owns_cluster = cluster is None
         self.cluster = cluster or LocalCluster(
-            brokers, controllers, settings={**TEST_SETTINGS, **as_texts(settings or {})}, secure=secure, testing=True
+            brokers,
+            controllers,
+            settings={**TEST_SETTINGS, **as_texts(settings or {})},
+            secure=secure,
+            testing=True,
+            spare=spare,
         )
         """The nodes: `kill`, `pause`, `cut_off`, `start_node` and more."""
         self.aio = AsyncKit(self)

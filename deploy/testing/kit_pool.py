@@ -118,7 +118,11 @@ class KitPool:
         from .kit import Kit
 
         kit = Kit(
-            brokers=options.brokers, controllers=options.controllers, settings=options.settings, secure=options.secure
+            brokers=options.brokers,
+            controllers=options.controllers,
+            settings=options.settings,
+            secure=options.secure,
+            spare=options.isolated,
         )
         kit._variables = self.variables
         kit._addresses = self._addresses if options == self.options else None

@@ -87,7 +87,7 @@ def test_owner_killed_with_a_paused_node() -> None:
 
 
 def test_owner_killed_before_it_could_report_its_nodes() -> None:
-    _kill_and_check(_owner(before="cluster._tell_reaper = cluster._processes._on_spawn = lambda node: None"))
+    _kill_and_check(_owner(before="cluster._processes._on_spawn = lambda node: None"))
 
 
 def test_owner_killed_while_a_fork_of_it_lives() -> None:
@@ -100,10 +100,11 @@ def test_owner_killed_while_a_fork_of_it_lives() -> None:
 def test_reaper_ignores_ctrl_c_and_termination() -> None:
     cluster = fake_cluster()
     cluster.start(wait=False)
-    assert cluster._reaper is not None
-    wait_for(lambda: _catches_nothing(cluster._reaper.pid if cluster._reaper else 0))
+    process = cluster._owned._reaper
+    assert process is not None
+    wait_for(lambda: _catches_nothing(process.pid))
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        cluster._reaper.send_signal(number)
+        process.send_signal(number)
     folder = cluster.data_folder
     cluster.close()  # raises if the reaper did not exit cleanly
     assert not folder.exists()

@@ -1,0 +1,166 @@
+"""What a LocalCluster owns: ports, a folder, the processes of its nodes, a reaper, and perhaps a control server.
+
+It is apart from LocalCluster so that it can be started before the LocalCluster exists (`spare_cluster.py`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import tempfile
+import uuid
+from pathlib import Path
+from typing import NamedTuple
+
+from ..proto.transport.node_network import TCP
+from .control.server import ControlServer
+from .machine import reaper
+from .machine.cluster_processes import ClusterProcesses
+from .machine.errors import ClusterStateError
+from .machine.launcher import LAUNCHER
+from .machine.layout import ClusterLayout, lay_out, local_network, process_count
+from .machine.node_process import (
+    Command,
+    NodeOrder,
+    NodeProcess,
+    ProcessState,
+    dismiss_reaper,
+    node_command,
+    node_environment,
+    tell_reaper_to_end,
+)
+from .machine.node_sockets import remove_sockets
+from .machine.ports import PortReservation
+from .machine.quorum_formation import load_or_draw_quorum_id
+from .machine.settings import SortedSettings
+
+
+class ClusterArguments(NamedTuple):
+    """The arguments of LocalCluster, checked. Equal ones give the same kind of cluster."""
+
+    brokers: int
+    controllers: int
+    data_folder: Path | None
+    settings: SortedSettings
+    racks: tuple[str, ...]
+    combined: bool
+    over_tcp: bool
+    secure: bool
+    testing: bool
+    host: str
+    command: Command
+
+
+class OwnedCluster:
+    """Call `order`, then `await_ready`, and in any case `close`."""
+
+    def __init__(self, arguments: ClusterArguments) -> None:
+        """Reserves the ports, and starts nothing."""
+        self.arguments = arguments
+        self._token = uuid.uuid4().hex
+        nodes = arguments.controllers + 2 * arguments.brokers
+        http = process_count(brokers=arguments.brokers, controllers=arguments.controllers, combined=arguments.combined)
+        self._reservations = [PortReservation(arguments.host) for _ in range(nodes + http)]
+        self.layout = _lay_out(arguments, self._token, [reservation.port for reservation in self._reservations])
+        self.control = ControlServer(self.layout.control_socket) if arguments.testing else None
+        self.processes = ClusterProcesses(
+            self.layout,
+            command=arguments.command,
+            environment={reaper.TOKEN_VARIABLE: self._token},
+            on_spawn=self._tell_reaper,
+            launcher=LAUNCHER,
+        )
+        self._use_of_launcher = contextlib.ExitStack()
+        self._reaper: subprocess.Popen[bytes] | None = None
+        self._orders: list[NodeOrder] = []
+
+    def order(self) -> None:
+        """Begins to start all nodes that are down, and does not wait."""
+        if self._reaper is None:
+            LAUNCHER.keep()
+            self._use_of_launcher.enter_context(LAUNCHER.use())
+            if self.arguments.command is node_command:
+                LAUNCHER.prepare(1, node_environment({}))  # first of all: a new launcher takes longest
+            self._start_reaper()
+        self.layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.start_control()
+        down = [spec for spec in self.layout.nodes if self.processes.state(spec) is ProcessState.DOWN]
+        self._orders = self.processes.order(down) if down else []
+
+    def await_ready(self, timeout_s: float) -> None:
+        """Waits until the nodes of the last `order` are ready. :raises NodeStartError: one did not get ready"""
+        self.processes.await_ready(self.processes.confirm(self._orders), timeout_s=timeout_s)
+        self._orders = []
+
+    def start_control(self) -> None:
+        """Starts the control server, also after a stop of all nodes, which removes all sockets."""
+        if self.control is not None:
+            self.control.start()
+
+    def close(self) -> None:
+        """Kills all nodes, releases the ports, and removes the folder if it is temporary.
+
+        :raises ClusterStateError: something could not be removed
+        """
+        self._release()
+        remove_sockets(self.layout.network)
+        if self._reaper is not None and dismiss_reaper(self._reaper) != 0:
+            raise ClusterStateError(f"some files of the cluster could not be removed; see {self.layout.folder}")
+
+    def begin_to_close(self) -> subprocess.Popen[bytes]:
+        """Like `close`, but only renames the temporary folder. Returns the reaper, which removes it and then ends."""
+        assert self._reaper is not None and self.arguments.data_folder is None
+        self._release()
+        with contextlib.suppress(OSError):  # the reaper removes it under either name
+            self.layout.folder.rename(f"{self.layout.folder}{reaper.ENDED_SUFFIX}")
+        tell_reaper_to_end(self._reaper)
+        return self._reaper
+
+    def _release(self) -> None:
+        for order in self._orders:
+            order.abandon()
+        self.processes.kill_all()
+        if self.control is not None:
+            self.control.close()
+        self._use_of_launcher.close()
+        for reservation in self._reservations:
+            reservation.close()
+
+    def _start_reaper(self) -> None:
+        # The sockets are outside of the folder if its path is long.
+        folders = [self.layout.folder, self.layout.control_socket.parent] if self.arguments.data_folder is None else []
+        self._reaper = subprocess.Popen(
+            [*reaper.PYTHON, reaper.__file__, str(os.getpid()), self._token, *folders],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            start_new_session=True,
+        )
+
+    def _tell_reaper(self, node: NodeProcess) -> None:
+        assert self._reaper is not None and self._reaper.stdin is not None  # order() has created it
+        self._reaper.stdin.write(f"{node.identity.pid} {node.identity.start_time}\n".encode())
+        self._reaper.stdin.flush()
+
+
+def _lay_out(arguments: ClusterArguments, token: str, ports: list[int]) -> ClusterLayout:
+    brokers, controllers = arguments.brokers, arguments.controllers
+    folder = arguments.data_folder or Path(tempfile.gettempdir()) / f"klamm-{token[:12]}"
+    return lay_out(
+        folder.absolute(),
+        host=arguments.host,
+        controller_ports=ports[:controllers],
+        broker_ports=ports[controllers : controllers + brokers],
+        kafka_ports=ports[controllers + brokers : controllers + 2 * brokers],
+        http_ports=ports[controllers + 2 * brokers :],
+        broker_config=arguments.settings.brokers,
+        controller_config=arguments.settings.controllers,
+        quorum_id=token if arguments.data_folder is None else load_or_draw_quorum_id(folder),
+        racks=arguments.racks,
+        combined=arguments.combined,
+        network=TCP if arguments.over_tcp else local_network(folder),
+        secure=arguments.secure,
+        testing=arguments.testing,
+    )
