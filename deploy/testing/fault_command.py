@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import shlex
 
-from .fault_rule import Action, FaultRule, Selector
+from ...proto.testing.fault_rule import Action, FaultRule, Selector
 
 
 def as_command(rule: FaultRule) -> str:
