@@ -31,6 +31,8 @@ class MetadataRefresher:
         self._urgent = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._closed = False
+        self.to_create: set[str] = set()
+        """The next refresh asks the cluster to create these topics."""
 
     @property
     def fruitless(self) -> int:
@@ -62,7 +64,10 @@ class MetadataRefresher:
         if cluster.clock.monotonic_ms() - cluster.refreshed_at_ms < 2 * cluster.pause_ms(_PAUSE_MS):
             await self._rest()
         known = cluster.cache.version
+        missing, self.to_create = self.to_create, set()
         try:
+            if missing:
+                await cluster.refresh(missing, create=True)
             await cluster.refresh()
         except KafkaError as error:
             logger.warning("metadata_refresh_failed error=%s", error)

@@ -194,6 +194,7 @@ class Sender:
                     next_ms = ready_at_ms if next_ms is None else min(next_ms, ready_at_ms)
                 elif leader is None:
                     leaderless = True
+                    self._note_missing(queue.topic_partition.topic)
                 elif queue.may_send(now_ms, leader.epoch):
                     by_broker.setdefault(leader.broker_id, []).append((queue, leader))
             for broker_id, queues in by_broker.items():
@@ -216,6 +217,11 @@ class Sender:
         if leaderless:
             self._metadata.want()
         self._set_timer(now_ms, next_ms)
+
+    def _note_missing(self, topic: str) -> None:
+        """Records wait for this topic. If it was deleted, that counts as its first use, as with Kafka's clients."""
+        if self._config.allow_auto_create_topics and self._cluster.cache.topic(topic) is None:
+            self._metadata.to_create.add(topic)
 
     def _follow_addresses(self) -> None:
         for stream in self._streams.values():

@@ -526,6 +526,19 @@ def test_a_topic_that_is_deleted_comes_back_only_when_it_is_used() -> None:
     run(body)
 
 
+def test_a_record_creates_its_topic_again_if_the_producer_has_not_noticed_the_deletion() -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        cluster.auto_create = True
+        await producer.send_and_wait("orders", b"x")
+        await producer.send_and_wait("unused", b"x")
+        cluster.delete_topic("orders")
+        cluster.delete_topic("unused")
+        assert (await producer.send_and_wait("orders", b"y")).offset == 0
+        assert set(cluster.topics) == {"orders"}
+
+    run(body, delivery_timeout_ms=10_000, request_timeout_ms=5_000)
+
+
 def test_a_topic_that_is_looked_up_is_not_taken_for_deleted() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         assert producer._core is not None
