@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import GroupIdNotFoundError
 from ...proto.identifiers import TopicPartition
+from ..machine.polling import poll
 from .kit_client import KitClient
 from .leaders import move_leader
 from .topic import described
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
 _OFFSETS_TOPIC: Final = "__consumer_offsets"
 _PARTITIONS_SHOWN_MAX: Final = 8
+_READ_COMMITTED: Final = 1
+_POSITIONS_SECONDS_MAX: Final = 1.0
 
 
 class Group:
@@ -45,8 +48,10 @@ class Group:
     ) -> None:
         """Waits until the group has committed every record of `topics`; by default of all topics that it reads.
 
-        Markers and aborted records at the end of a log need no commit. While a transaction is open there, the group is
-        not caught up. `partitions` is for consumers that use `assign()` and read only some.
+        Markers at the end of a log need no commit, nor do aborted records if the consumers skip them. While a
+        transaction is open there, the group is not caught up.
+
+        `partitions` is for consumers that use `assign()` and read only some.
 
         :raises WaitTimeoutError: names the partitions that are behind, and the state of the group
         """
@@ -95,7 +100,11 @@ class Group:
             return NotYet("; ".join((self._state(group), *shown)))
 
         count = "" if members is None else f" with {_members(members)}"
-        return self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
+        found = self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
+        # A consumer that resets to "latest" would miss what the test seeds before it has looked up the end. One that is
+        # not being polled never does, so this is not worth a time-out.
+        poll(lambda: self._have_positions(found), deadline=monotonic() + min(timeout_s, _POSITIONS_SECONDS_MAX))
+        return found
 
     def coordinator(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Returns the broker that coordinates the group. If that one is down, it waits for the next."""
@@ -122,6 +131,17 @@ class Group:
         wait_for(self._committed, f"broker {broker} to load group {self.name!r}", timeout_s)
         return broker
 
+    def _have_positions(self, members: Collection[MemberDescription]) -> bool:
+        requests = self._client.requests()
+        known = {
+            (seen.client, each.topic, each.partition)
+            for seen in requests
+            if seen.api == "Fetch" or (seen.api == "ListOffsets" and seen.answered is not None)
+            for each in seen.partitions
+            if each.error is None
+        }
+        return not requests or all((each.client_id, *name) in known for each in members for name in each.assignment)
+
     def _described(self) -> GroupDescription | None:
         try:
             found = self._client.admin.describe_consumer_groups([self.name])[self.name]
@@ -136,7 +156,13 @@ class Group:
     def _topics_read(self, group: GroupDescription | None, committed: Iterable[TopicPartition]) -> set[str]:
         members = group.members if group else ()
         subscribed = {name for each in members for name in (*each.topics, *(p.topic for p in each.assignment))}
-        return subscribed or {partition.topic for partition in committed}
+        if subscribed and group is not None and group.state == "Stable":
+            return subscribed
+        # Consumers that use assign() are no members, and during a rebalance the coordinator does not tell the topics.
+        asked = {
+            each.topic for seen in self._client.requests("OffsetFetch", group=self.name) for each in seen.partitions
+        }
+        return subscribed | asked | {partition.topic for partition in committed}
 
     def _partitions_of(self, names: Iterable[str]) -> list[TopicPartition]:
         topics = filter(None, (described(self._client, name) for name in sorted(names)))
@@ -145,16 +171,37 @@ class Group:
     def _behind(self, partition: TopicPartition, committed: int | None) -> str | None:
         """None if no record is left for the group in this partition."""
         bounds = self._client.bounds(partition)
-        end, position = bounds.log_end_offset, max(committed or 0, bounds.log_start_offset)
+        start, stable, end = (
+            max(committed or 0, bounds.log_start_offset),
+            bounds.last_stable_offset,
+            bounds.log_end_offset,
+        )
         reason = f"committed {'nothing' if committed is None else committed} of {end}"
-        while position < min(end, bounds.last_stable_offset):
-            records, after = self._client.fetch(partition, position, committed=True)
-            if records or after <= position:
-                return reason
-            position = after
-        if position >= end:
+        if start >= end:
             return None
-        return f"{reason}, and a transaction is open at {position}" if position < bounds.high_watermark else reason
+        if self._has_records(partition, start, stable, committed=True):
+            return reason
+        if stable < end:
+            return f"{reason}, and a transaction is open at {stable}" if stable < bounds.high_watermark else reason
+        if self._has_records(partition, start, end, committed=False) and self._may_read_aborted_records():
+            return f"{reason}, of which the last were aborted"
+        return None
+
+    def _has_records(self, partition: TopicPartition, start: int, end: int, *, committed: bool) -> bool:
+        """False if there are only markers and gaps between the offsets, and with `committed` aborted records."""
+        while start < end:
+            records, after = self._client.fetch(partition, start, committed=committed)
+            if records or after <= start:
+                return True
+            start = after
+        return False
+
+    def _may_read_aborted_records(self) -> bool:
+        """Else a test that expects its program to skip them could pass before the program has got to them."""
+        requests = self._client.requests()
+        clients = {each.client for each in requests if each.group == self.name}
+        levels = {each.isolation_level for each in requests if each.api == "Fetch" and each.client in clients}
+        return bool(clients) and _READ_COMMITTED not in levels
 
     def _state(self, group: GroupDescription | None) -> str:
         if group is not None:

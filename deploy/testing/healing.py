@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..machine.node_process import ProcessState
+from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .waiting import NotYet, wait_for
 
 if TYPE_CHECKING:
     from ..local import LocalCluster
+    from ..machine.layout import NodeSpec
 
 
 def revive_nodes(cluster: LocalCluster) -> bool:
@@ -19,14 +21,11 @@ def revive_nodes(cluster: LocalCluster) -> bool:
     was_broken = False
     # A node can be both paused and cut off, and the first hides the second.
     for state, mend in ((ProcessState.PAUSED, cluster.resume), (ProcessState.CUT_OFF, cluster.reconnect)):
-        for spec in {spec.process: spec for spec in cluster.layout.nodes}.values():
+        for spec in cluster.layout.nodes:
             if cluster.state_of(spec) is state:
                 mend(spec.name)
+                _await_end_of(cluster, spec, state)
                 was_broken = True
-                wait_for(
-                    lambda spec=spec, state=state: NotYet(state.value) if cluster.state_of(spec) is state else None,  # type: ignore[misc]
-                    f"{spec.name} to run",
-                )
     if any(cluster.state_of(spec) is ProcessState.DOWN for spec in cluster.layout.nodes):
         cluster.start()
         return True
@@ -41,3 +40,19 @@ def await_health(cluster: LocalCluster, timeout_s: float) -> None:
         return NotYet("; ".join(problems)) if problems else None
 
     wait_for(look, "the cluster to be healthy", timeout_s)
+
+
+def restore_leaders(client: KitClient) -> None:
+    """Gives leaderships back to restarted brokers now. The controller would do so in the middle of a later test."""
+
+    def look() -> None:
+        partitions = (each for topic in client.admin.describe_topics() for each in topic.partitions)
+        if moved := [(each.topic, each.partition) for each in partitions if each.leader != each.replicas[0]]:
+            client.admin.elect_leaders(moved, timeout_ms=CHANGE_TIMEOUT_MS)
+            client.await_metadata()
+
+    wait_for(look, "the preferred leaders")
+
+
+def _await_end_of(cluster: LocalCluster, spec: NodeSpec, state: ProcessState) -> None:
+    wait_for(lambda: NotYet(f"it is {state.value}") if cluster.state_of(spec) is state else None, f"{spec.name} to run")

@@ -23,7 +23,7 @@ from .environment import Addresses, login_variables, variables_for
 from .fault_target import FaultTarget
 from .faults import AsyncFault, Faults, slow_broker
 from .group import AsyncGroup, Group
-from .healing import await_health, revive_nodes
+from .healing import await_health, restore_leaders, revive_nodes
 from .kit_client import KitClient
 from .topic import AsyncTopic, Topic, ensure_topic
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, wait_for
@@ -144,6 +144,7 @@ class Kit:
         self._end_faults()
         clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
+        restore_leaders(self._client)
         self._faults.forget()
 
     def _end_faults(self) -> None:

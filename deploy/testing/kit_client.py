@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Unpack
 
 from ...client.admin import Admin
 from ...client.config import admin_config
@@ -20,7 +20,8 @@ from ...proto.digest_pb2 import DigestReplicaRequest
 from ...proto.errors import LeaderNotAvailableError, error_for
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.records.batch import batches
-from ...proto.testing.seen_request import KIT_CLIENT_PREFIX
+from ...proto.testing.fault_rule import RequestFilter
+from ...proto.testing.seen_request import KIT_CLIENT_PREFIX, SeenRequest
 from ..machine.polling import monotonic, wall_time
 from ..machine.readiness import await_metadata
 from ..machine.security_files import ADMIN
@@ -75,6 +76,10 @@ class KitClient:
     def await_metadata(self) -> None:
         """Waits until every running broker knows the last change, whichever of them a client asks next."""
         await_metadata(self.cluster.observer, deadline=monotonic() + WAIT_SECONDS_MAX)
+
+    def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
+        """The requests seen; none in a cluster that was not started for tests."""
+        return self.cluster.control.requests(api, **filters) if self.cluster.layout.is_testing else []
 
     def bounds(self, partition: TopicPartition) -> LogBounds:
         """:raises KafkaError: the leader does not answer"""

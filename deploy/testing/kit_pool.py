@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 _OTHERS_MAX: Final = 2
 """How many clusters with the options of a mark keep running, beside the default one."""
+_OUTLIVING: Final[list[Kit]] = []
 
 
 class KitPool:
@@ -50,13 +51,20 @@ class KitPool:
         return {**variables_for(self._addresses, self.variables), LOGIN_VARIABLE: ""}
 
     def close(self) -> None:
-        """Removes all clusters."""
+        """Removes the clusters. One whose address was promised is left to its reaper, and ends with this process:
+        clients that were made at import live as long, and would fill the terminal with errors.
+        """
         with self._lock, contextlib.ExitStack() as stack:
             self._is_closed = True
-            for _, kit in self._kits:
-                stack.callback(kit.close)
             for relay in self._relays:
                 stack.callback(relay.close)
+            while _OUTLIVING:  # of an earlier session in this process
+                stack.callback(_OUTLIVING.pop().close)
+            for options, kit in self._kits:
+                if self._relays and options == self.options:
+                    _OUTLIVING.append(kit)
+                else:
+                    stack.callback(kit.close)
             self._kits.clear()
 
     @contextlib.contextmanager

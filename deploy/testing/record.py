@@ -69,6 +69,10 @@ def seeds(values: Iterable[Any], *, key: Any, headers: Any, partition: Any, time
     """The arguments are those of `Topic.seed`. :raises TypeError: one of them cannot be used"""
     if isinstance(values, str | bytes | bytearray | Mapping) or not isinstance(values, Iterable):
         raise TypeError(f"seed takes a list of values; for one record, write seed([{_short(values)}])")
+    if isinstance(key, list | tuple | range):
+        raise TypeError("key is one for all records, or a function that gets the value, such as `lambda v: v['id']`")
+    if not callable(headers):
+        headers = _header_list(headers)
     return [
         Seed(
             to_bytes(value),

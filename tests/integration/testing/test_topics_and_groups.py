@@ -83,6 +83,29 @@ def test_a_group_is_caught_up_when_only_markers_and_aborted_records_are_left(kla
     assert billing.committed() == {("orders", 0): 2}
 
 
+def test_a_consumer_that_reads_aborted_records_is_waited_for(klamm: Kit) -> None:
+    klamm.topic("orders").seed(["good"])
+    klamm.topic("orders").seed(["aborted"], aborted=True)
+    with consumer_of("orders", isolation_level="read_uncommitted") as consumer:
+        next(consumer)
+        consumer.commit({TopicPartition("orders", 0): 1})
+        with pytest.raises(WaitTimeoutError, match="committed 1 of 3, of which the last were aborted"):
+            klamm.group("billing").wait_caught_up(timeout_s=0)
+        consumer.commit({TopicPartition("orders", 0): 2})
+        klamm.group("billing").wait_caught_up(timeout_s=0)
+
+
+def test_a_topic_without_a_commit_counts_if_a_consumer_has_asked_for_its_offsets(klamm: Kit) -> None:
+    klamm.topic("orders").seed(["a"])
+    klamm.topic("returns").seed(["b"])
+    with consumer_of() as consumer:
+        consumer.assign([("orders", 0), ("returns", 0)])
+        next(consumer)
+        consumer.commit({TopicPartition("orders", 0): 1})
+    with pytest.raises(WaitTimeoutError, match="returns-0: committed nothing of 1"):
+        klamm.group("billing").wait_caught_up(timeout_s=0)
+
+
 def test_a_consumer_that_assigns_itself_must_commit_all_partitions_unless_some_are_named(klamm: Kit) -> None:
     klamm.topic("orders", 2).seed(["a", "b"])
     with consumer_of() as consumer:
