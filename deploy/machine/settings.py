@@ -102,28 +102,28 @@ def sort_settings(
     controller_config: Mapping[str, object] | None = None,
 ) -> SortedSettings:
     """Gives each setting to those who need it. One that both roles have goes to both if it is in `settings`, and
-    otherwise stays with the role that it was given for, where it has precedence.
+    otherwise stays with the role that it was given for, where it has precedence. Brokers get, and refuse, unknown ones,
+    except those of `controller_config`.
 
     :raises ValueError: `settings` has one that must differ from node to node, or a value cannot be written
     """
     found = SortedSettings({}, {}, {})
-    for given, roles in (
-        (settings, (found.brokers, found.controllers)),
-        (broker_config, (found.brokers,)),
-        (controller_config, (found.controllers,)),
-    ):
-        for name, value in as_texts(given or {}).items():
-            if name in OF_EACH_NODE and len(roles) > 1:
-                raise ValueError(f"{name} differs from node to node, and the cluster chooses it; leave it out")
-            if name in OF_BOTH or name in OF_EACH_NODE:
-                places = roles
-            elif name in OF_CLUSTER:
-                places = (found.cluster,)
-            else:
-                places = (found.controllers if name in OF_CONTROLLERS else found.brokers,)
-            for place in places:
-                place[BROKER_SYNONYMS.get(name, name)] = value
+    for name, value in as_texts(settings or {}).items():
+        if name in OF_EACH_NODE:
+            raise ValueError(f"{name} differs from node to node, and the cluster chooses it; leave it out")
+        _add(found, name, value)
+        if name in OF_BOTH:
+            found.controllers[name] = value
+    for name, value in as_texts(broker_config or {}).items():
+        _add(found, name, value)
+    for name, value in as_texts(controller_config or {}).items():
+        (found.cluster if name in OF_CLUSTER else found.controllers)[name] = value
     return found
+
+
+def _add(found: SortedSettings, name: str, value: str) -> None:
+    place = found.cluster if name in OF_CLUSTER else found.controllers if name in OF_CONTROLLERS else found.brokers
+    place[BROKER_SYNONYMS.get(name, name)] = value
 
 
 def as_texts(settings: Mapping[str, object]) -> dict[str, str]:

@@ -23,7 +23,7 @@ def test_the_tables_agree_with_the_nodes() -> None:
     assert {name: other for name, other in synonyms.items() if other not in ("", name)} == settings.BROKER_SYNONYMS
 
 
-@pytest.mark.parametrize("argument", ["settings", "broker_config", "controller_config"])
+@pytest.mark.parametrize("argument", ["settings", "broker_config"])
 def test_a_setting_goes_where_it_is_needed_wherever_it_was_given(argument: str) -> None:
     given = {"num.partitions": 3, "min.insync.replicas": 2, "retention.ms": 1e3, "auto.create.topics.enable": False}
     assert sort_settings(**{"settings": None, argument: given}) == (
