@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import confluent_kafka
 import pytest
 from aiokafka import AIOKafkaProducer
-from klamm.testing import Kit, WaitTimeoutError
+from harness.free_ports import free_range
+from harness.waiting import wait_for
+from klamm.deploy.control.server import ControlServer
+from klamm.testing import Action, FaultRule, Kit, Selector, WaitTimeoutError
 
+pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.integration
 
 
@@ -98,3 +107,50 @@ def test_a_fault_that_does_not_fire_says_what_was_seen_instead(klamm: Kit) -> No
     assert klamm.unfired_faults() == []
     with pytest.raises(ValueError, match="there is no broker 4; the brokers are 1, 2, 3"):
         klamm.slow_broker(4, 1)
+
+
+@pytest.mark.klamm(brokers=1, secure=True, isolated=True)
+def test_faults_select_the_user_behind_tls_and_a_login(klamm: Kit) -> None:
+    klamm.topic("orders")
+    klamm.cluster.allow("app", "write", topic="orders")
+    klamm.on("Produce", user="app").lose_response()
+    send(producer_of(klamm), "a")
+    assert [(each.user, each.outcome) for each in klamm.requests("Produce")] == [
+        ("app", "response_lost"),
+        ("app", "answered"),
+    ]
+
+
+def test_the_workers_of_a_broker_take_faults_too() -> None:
+    first = free_range(6)
+    grpc, kafka, controller = (f"127.0.0.1:{first + 2 * each}" for each in range(3))
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(TemporaryDirectory()))
+        control = stack.enter_context(closing(ControlServer(folder / "kit")))
+        control.start()
+        fault = control.add(FaultRule(Selector(api="Produce", broker=1001), Action(kind="lose_request")))
+        (folder / "node.properties").write_text(
+            f"node.id=1\nnum.workers=2\nnum.partitions=2\ncontroller.quorum.voters=1@{controller}\n"
+            f"listeners=GRPC://{grpc},KAFKA://{kafka},CONTROLLER://{controller}\nhttp.listener=none\n"
+            f"log.dirs={folder}/data\nmetadata.log.dir={folder}/metadata\nnode.socket.dir={folder}/sockets\n"
+        )
+        options = "--config", str(folder / "node.properties"), "--new-quorum", "--testing", str(control.path)
+        node = subprocess.Popen([sys.executable, "-P", "-m", "klamm.deploy.node", *options], stdout=subprocess.PIPE)
+        stack.enter_context(node)
+        stack.callback(node.terminate)
+        assert node.stdout is not None and node.stdout.readline().startswith(b"READY ")
+        producer = confluent_kafka.Producer({"bootstrap.servers": kafka, "log_level": 0})
+        wait_for(lambda: len(producer.list_topics(timeout=30).brokers) == 2)
+        send(producer, "a", partition=0)
+        send(producer, "b", partition=1)
+        assert (fault.hits, {each.broker for each in control.requests("Produce")}) == (1, {1, 1001})
+
+
+def test_the_example_of_the_page_passes_and_a_fault_that_never_fired_fails(pytester: pytest.Pytester) -> None:
+    page = (Path(__file__).parents[3] / "docs" / "faults.md").read_text(encoding="utf-8")
+    example = page.split("```python\n")[1].split("```")[0]
+    pytester.makepyfile(test_page=example, test_misspelt=example.replace('topic="invoices"', 'topic="invoice"'))
+    result = pytester.runpytest_subprocess("--klamm-brokers=1", "-p", "no:randomly")
+    result.assert_outcomes(passed=1, failed=1)
+    assert page.split("```text\n")[1].split("```")[0] in result.stdout.str()
+    result.stdout.fnmatch_lines(["*Requests that Klamm has seen*", "* Produce invoices-0 1 record at 0*"])
