@@ -180,7 +180,7 @@ class BrokerServer:
         from .testing.grpc_service import ServiceWithFaults
         from .testing.kafka_routes import RoutesWithFaults
 
-        self._agent = Agent(self._config.node_id, control_socket)
+        self._agent = Agent(self._config.node_id, control_socket, lambda: self._replica_manager.reader.end_waits())
         self._routes = partial(RoutesWithFaults, self._agent)
         self._make_service = partial(ServiceWithFaults, self._agent)
 

@@ -38,7 +38,7 @@ class Reader:
         self._in_touch = in_touch
         self._timer: DeadlineTimer[WaitingFetch] = DeadlineTimer(clock, WaitingFetch.finish)
 
-    def close(self) -> None:
+    def end_waits(self) -> None:
         """Answers all waiting requests."""
         self._timer.close()
 

@@ -103,7 +103,7 @@ class ReplicaManager:
         await self.appender.shutdown()
         await self.partitions.shutdown()
         self.appender.close()
-        self.reader.close()
+        self.reader.end_waits()
 
     async def list_offset(
         self,

@@ -29,7 +29,9 @@ Command = Callable[[dict[str, Any]], Awaitable[Any]]
 class Agent:
     """One for each broker that was started with `--testing`. Lives on its event loop."""
 
-    def __init__(self, broker_id: int, control_socket: Path) -> None:
+    def __init__(self, broker_id: int, control_socket: Path, end_fetches: Callable[[], None]) -> None:
+        """`end_fetches` answers all fetches that wait for records."""
+        self._end_fetches = end_fetches
         self.broker_id = broker_id
         self.commands: dict[str, Command] = {}
         """What the control server can call, by name. The text of an exception goes to the caller."""
@@ -122,12 +124,16 @@ class Agent:
     def _set_faults(self, faults: list[Any]) -> None:
         """`faults` has the id and the rule of each, and whether it has hits left."""
         old = self._faults
+        new_ids = {number for number, _, _ in faults} - old.keys()
         self._faults = {
             number: old.pop(number, None) or ActiveFault(number, rule_of(rule)) for number, rule, _ in faults
         }
         self._armed = [self._faults[number] for number, _, is_armed in faults if is_armed]
         for removed in old.values():
             removed.end()
+        # Otherwise the next records would pass the new fault, in the response to a fetch that began before it.
+        if any(each.id in new_ids and each.precedes("Fetch") for each in self._armed):
+            self._end_fetches()
 
     def _release(self, request_ids: list[str], drop: bool) -> None:
         for each in request_ids:

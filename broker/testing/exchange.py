@@ -32,6 +32,10 @@ class ActiveFault:
     def hits_response(self, api: str) -> bool:
         return self.rule.action.hits_response(api)
 
+    def precedes(self, api: str) -> bool:
+        """True if it may hit requests of this API before their work."""
+        return self.rule.selector.api in (None, api) and not self.hits_response(api)
+
     def end(self) -> None:
         """Lets all requests go on that wait because of it."""
         self.ended.set_result(None)

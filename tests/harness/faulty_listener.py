@@ -42,7 +42,7 @@ async def faulty_listener(context: BrokerContext, config: KafkaConfig = LISTEN) 
     """The socket is not in pytest's folder, whose path may be too long for one."""
     with tempfile.TemporaryDirectory() as folder, closing(ControlServer(Path(folder, "kit"))) as control:
         control.start()
-        agent = Agent(1, control.path)
+        agent = Agent(1, control.path, lambda: context.replica_manager.reader.end_waits())
         await agent.start()
         try:
             async with serving(context, config, partial(RoutesWithFaults, agent)) as served:

@@ -310,6 +310,18 @@ def test_a_waiting_fetch_is_seen_and_ends_when_its_client_leaves(run: Callable[[
     run(test)
 
 
+def test_no_records_pass_a_new_fault_in_a_fetch_that_was_waiting(run: Callable[[Test], None]) -> None:
+    async def test(listener: FaultyListener, client: KafkaClient) -> None:
+        waiting = asyncio.ensure_future(fetch(client, 0, max_wait=timedelta(seconds=300)))
+        await soon(lambda: listener.agent.exchanges)
+        await listener.add("Fetch", Action(kind="hold"))
+        async with listener.client() as producer:
+            produce(producer)
+            assert not (await waiting).responses[0].partitions[0].records
+
+    run(test)
+
+
 def test_a_broker_serves_without_the_control_server_and_finds_it_again(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         held = await listener.add("Produce", Action(kind="hold"), times=None)
