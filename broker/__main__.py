@@ -16,8 +16,8 @@ if sys.platform == "win32":  # before the other imports, which fail there
 from ..cluster.process.allocator import keep_freed_memory
 from ..cluster.process.log_format import report_logs_loaded, report_waiting
 from ..cluster.process.long_lived import LongLivedReplicas
-from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
-from ..proto.errors import InconsistentClusterIdError, KafkaError
+from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
+from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import BrokerId
 from .config import BrokerConfig
 from .log.errors import LogDirectoryError
@@ -36,9 +36,19 @@ def main() -> int:
     given = parser.parse_args()
     if given.worker is not None:
         return _run_worker(given)
-    return run_process(
-        "broker", given, BrokerConfig.load, partial(run, log_dir_lost=given.log_dir_lost, testing=given.testing)
-    )
+    load = BrokerConfig.load if given.testing is None else partial(load_for_testing, BrokerConfig.load)
+    return run_process("broker", given, load, partial(run, log_dir_lost=given.log_dir_lost, testing=given.testing))
+
+
+def load_for_testing(load: Callable[[Path], Config], path: Path) -> Config:
+    """:raises KafkaConfigurationError: the node has certificates for other nodes, as one of a real cluster does"""
+    config = load(path)
+    if config.network.certificates is not None:
+        raise KafkaConfigurationError(
+            "--testing is refused, because this node has certificates for NODES, like one of a real cluster; leave the "
+            "option out, or start a test cluster with `klamm up --testing`"
+        )
+    return config
 
 
 def _run_worker(given: argparse.Namespace) -> int:

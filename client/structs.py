@@ -351,6 +351,7 @@ class ClusterInfo(NamedTuple):
     metadata_version: int = 0  # the finalized level; 0: the broker has an older version, which does not tell
     metadata_version_max: int = 0  # the newest level that this broker knows
     problems: ProblemList = ProblemList()  # empty for a user who may not describe the cluster
+    is_test_cluster: bool = False  # its brokers were started with --testing
 
 
 class Reassignment(NamedTuple):

@@ -906,6 +906,7 @@ class DescribeClusterResponse(_message.Message):
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_MAX_FIELD_NUMBER: _builtins.int
+    IS_TEST_CLUSTER_FIELD_NUMBER: _builtins.int
     OWN_PROBLEMS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
@@ -915,6 +916,8 @@ class DescribeClusterResponse(_message.Message):
     """the finalized level of metadata.version, as ApiVersions has it"""
     metadata_version_max: _builtins.int
     """the newest that this broker knows"""
+    is_test_cluster: _builtins.bool
+    """the broker was started with --testing"""
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerDescription]:
         """fenced ones too"""
@@ -937,11 +940,12 @@ class DescribeClusterResponse(_message.Message):
         metadata_end_offset: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
         metadata_version_max: _builtins.int = ...,
+        is_test_cluster: _builtins.bool = ...,
         own_problems: _problems_pb2.ProblemReport | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -74,6 +74,11 @@ class BrokerMetrics:
             "For how long no active controller has answered this broker. 0 while its heartbeats are answered.",
             self._lifecycle.silent_s,
         )
+        yield gauge(
+            "klamm_test_cluster",
+            "1 in a test cluster: the broker was started with --testing, so tests may inject faults and move time.",
+            int(self._log_manager.is_for_tests),
+        )
         yield from self._clock()
         yield from replica_families(self._partitions)
         yield from traffic_families(self._partitions)

@@ -136,6 +136,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             metadata_end_offset=image.end_offset,
             metadata_version=shown_level(image.metadata_version),
             metadata_version_max=METADATA_LEVEL_MAX,
+            is_test_cluster=self._parts.replica_manager.log_manager.is_for_tests,
             own_problems=problems,
         )
         for report in (response.own_problems, response.quorum.problems):

@@ -161,6 +161,7 @@ class AsyncAdmin(
             metadata_version=response.metadata_version,
             metadata_version_max=response.metadata_version_max,
             problems=problem_list(None if quorum is None else response.quorum, [response]),
+            is_test_cluster=response.is_test_cluster,
         )
 
     async def describe_configs(

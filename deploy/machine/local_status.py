@@ -55,6 +55,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         bootstrap_servers=layout.bootstrap_servers,
         kafka_bootstrap_servers=layout.kafka_bootstrap_servers,
         reported=problem_list(quorum, brokers, controllers.values()),
+        is_test_cluster=cluster is not None and cluster.is_test_cluster,
     )
 
 

@@ -40,7 +40,8 @@ def main() -> int:
     run = partial(
         run_node, new_quorum=given.new_quorum, users=users, log_dir_lost=given.log_dir_lost, testing=given.testing
     )
-    return run_process("node", given, CombinedConfig.load, run)
+    load = CombinedConfig.load if given.testing is None else partial(broker.load_for_testing, CombinedConfig.load)
+    return run_process("node", given, load, run)
 
 
 def exit_code_of(error: Exception) -> int | None:

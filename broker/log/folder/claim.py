@@ -2,6 +2,7 @@
 
     step              what it does                                           what it changes
     FolderClaim(...)  looks whose data it is; locks a folder in use before    nothing
+    check_purpose     keeps test clusters and real ones apart                nothing
     check_cluster     compares the cluster that the controllers belong to    nothing
     take              creates and locks a new folder                         creates the folder and its lock file
     mark              makes a new folder this broker's, in this cluster      writes meta.properties
@@ -53,6 +54,21 @@ class FolderClaim:
     def properties(self) -> MetaProperties:
         """What `meta.properties` says, or will say once a new folder is marked."""
         return self._properties
+
+    def check_purpose(self, *, is_for_tests: bool) -> None:
+        """A new folder will be marked accordingly. :raises LogDirectoryError: the folder was made for the other one."""
+        if self._on_disk is None:
+            self._properties = replace(self._properties, is_for_tests=is_for_tests)
+        elif self._properties.is_for_tests and not is_for_tests:
+            raise LogDirectoryError(
+                f"{self.folder} has the data of a test cluster, in which tests may have lost or changed records; start "
+                "the node with --testing, or set log.dirs to another directory"
+            )
+        elif is_for_tests and not self._properties.is_for_tests:
+            raise LogDirectoryError(
+                f"{self.folder} has the data of a real cluster, which a test could destroy; start the node without "
+                "--testing, or set log.dirs to another directory"
+            )
 
     def check_cluster(self, cluster_id: str) -> None:
         """:raises LogDirectoryError: the folder has data of another cluster"""

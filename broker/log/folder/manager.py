@@ -186,6 +186,11 @@ class LogManager:
         return self._claim.properties.cluster_id
 
     @property
+    def is_for_tests(self) -> bool:
+        """True in a test cluster."""
+        return self._claim.properties.is_for_tests
+
+    @property
     def was_clean(self) -> bool:
         """True if the last stop was a clean one."""
         return self.previous_broker_epoch is not None

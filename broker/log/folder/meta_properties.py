@@ -20,6 +20,7 @@ from ..errors import CorruptFileError, LogDirectoryError
 
 META_PROPERTIES_COPY: Final = "meta.properties.copy"
 _VERSION: Final = "1"
+_FOR_TESTS: Final = "test.cluster"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,7 @@ class MetaProperties:
     node_id: BrokerId
     directory_id: UUID
     cluster_id: str | None = None
+    is_for_tests: bool = False  # a broker with --testing has created the folder
 
     def encode(self) -> str:
         """Returns the text of the file."""
@@ -40,6 +42,8 @@ class MetaProperties:
         ]
         if self.cluster_id is not None:
             lines.append(f"cluster.id={self.cluster_id}")
+        if self.is_for_tests:
+            lines.append(f"{_FOR_TESTS}=true")
         return "\n".join(lines) + "\n"
 
 
@@ -105,7 +109,7 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         if entries["version"] != _VERSION:
             raise LogDirectoryError(f"{path} has version {entries['version']!r}; only {_VERSION} is known")
         node_id, directory_id = BrokerId(int(entries["node.id"])), decode_uuid(entries["directory.id"])
-        return MetaProperties(node_id, directory_id, entries.get("cluster.id"))
+        return MetaProperties(node_id, directory_id, entries.get("cluster.id"), _FOR_TESTS in entries)
     except (KeyError, ValueError) as error:
         raise LogDirectoryError(
             f"{path} is damaged ({error}); restore it, or set log.dirs to another directory"

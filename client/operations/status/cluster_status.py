@@ -26,6 +26,7 @@ RUNNING: Final = "running"
 DOWN: Final = "down"
 UNREACHABLE: Final = "unreachable"
 SHUTTING_DOWN: Final = "shutting down"
+_TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move time. Keep no real data in it"
 _POLL_SECONDS: Final = 0.5
 _NOTHING_REPORTED: Final = ProblemList()
 
@@ -102,6 +103,7 @@ class ClusterStatus:
     topics: tuple[TopicStatus, ...] | None  # None: no broker responds
     kafka_bootstrap_servers: str = ""  # empty for a cluster without Kafka listeners
     reported: ProblemList = _NOTHING_REPORTED
+    is_test_cluster: bool = False
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -153,7 +155,7 @@ class ClusterStatus:
     @property
     def notes(self) -> list[str]:
         """What is no fault but worth knowing, such as records that were set aside, and the latest repairs."""
-        return note_lines(self.reported)
+        return [*([_TEST_CLUSTER] if self.is_test_cluster else []), *note_lines(self.reported)]
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
@@ -169,6 +171,7 @@ def cluster_status(
     bootstrap_servers: str,
     kafka_bootstrap_servers: str,
     reported: ProblemList = _NOTHING_REPORTED,
+    is_test_cluster: bool = False,
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -181,6 +184,7 @@ def cluster_status(
         topics=None if topics is None else tuple(map(_topic, topics)),
         kafka_bootstrap_servers=kafka_bootstrap_servers,
         reported=reported,
+        is_test_cluster=is_test_cluster,
     )
 
 

@@ -98,6 +98,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         bootstrap_servers=bootstrap_servers,
         kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, brokers))),
         reported=problem_list(quorum, filter(None, (first, *responses)), filter(None, of_controllers)),
+        is_test_cluster=newest.is_test_cluster,
     )
 
 

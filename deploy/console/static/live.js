@@ -146,6 +146,7 @@ function drawPartitions(view, processes) {
   replaceIfChanged(table.tHead, [head]);
   table.tBodies[0].replaceChildren(...rows);
   find("empty").hidden = rows.length > 0;
+  find("test-cluster").hidden = !view.is_test_cluster;
   find("left-out").hidden = view.left_out === 0;
   find("left-out").textContent = `${count(view.left_out, "more partition")} are not shown. Those with problems come first.`;
 }

@@ -79,6 +79,7 @@ class ClusterView:
     left_out: int = 0
     """Partitions that are not shown because there are too many."""
     reported: ProblemList = field(default_factory=ProblemList)
+    is_test_cluster: bool = False
 
     def to_json(self) -> dict[str, Any]:
         plain = asdict(replace(self, reported=ProblemList()))

@@ -173,6 +173,7 @@ class Watcher:
             controllers=_controllers(cluster, processes),
             combined=self._nodes.combined(),
             reported=self._last_known(cluster),
+            is_test_cluster=cluster.is_test_cluster,
         )
         partitions = tuple(
             replace(_with_offsets(each, high_watermarks, replicas), faults=faults.get((each.topic, each.partition), {}))
