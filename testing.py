@@ -15,6 +15,7 @@ from .deploy.machine.waiting import async_wait_until, wait_until
 from .deploy.testing.faults import AsyncFault
 from .deploy.testing.group import AsyncGroup, Group
 from .deploy.testing.kit import AsyncKit, Kit
+from .deploy.testing.moved_time import AsyncMovedTime, MovedTime
 from .deploy.testing.record import Record
 from .deploy.testing.topic import AsyncTopic, Topic
 from .proto.testing.fault_rule import Action, FaultRule, Selector
@@ -25,12 +26,14 @@ __all__ = [
     "AsyncFault",
     "AsyncGroup",
     "AsyncKit",
+    "AsyncMovedTime",
     "AsyncTopic",
     "Fault",
     "FaultRule",
     "Group",
     "Kit",
     "LocalCluster",
+    "MovedTime",
     "Record",
     "SeenPartition",
     "SeenRequest",

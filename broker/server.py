@@ -87,6 +87,7 @@ from .workers.processes import Workers
 from .workers.readiness import why_workers_are_missing
 
 if TYPE_CHECKING:
+    from .testing.ageing.commands import TimeCommands
     from .testing.agent import Agent
 
 logger = logging.getLogger(__name__)
@@ -151,6 +152,7 @@ class BrokerServer:
             config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost, testing=testing
         )
         self._agent: Agent | None = None
+        self._moved_time: TimeCommands | None = None
         self._routes: Callable[[int], Routes] = plain_routes
         self._make_service: Callable[..., BrokerService] = BrokerService
         if testing is not None:
@@ -183,6 +185,25 @@ class BrokerServer:
         self._agent = Agent(self._config.node_id, control_socket, lambda: self._replica_manager.reader.end_waits())
         self._routes = partial(RoutesWithFaults, self._agent)
         self._make_service = partial(ServiceWithFaults, self._agent)
+
+    async def _start_testing(self, agent: Agent) -> None:
+        from .testing.ageing.commands import TimeCommands
+        from .testing.group_commands import GroupCommands
+
+        groups = GroupCommands(self._groups)
+        agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
+        self._moved_time = TimeCommands(
+            agent,
+            config=self._config,
+            clock=self._clock,
+            image=lambda: self._metadata.image,
+            replicas=self._replica_manager,
+            groups=self._groups,
+            transactions=self._transactions.coordinator,
+            is_connected=self._is_connected,
+        )
+        self._moved_time.start()
+        await agent.start()
 
     async def start(self) -> ServingAt:
         """Starts the broker, and returns the addresses that it listens on.
@@ -226,7 +247,7 @@ class BrokerServer:
         await self._join_cluster(port)
         self._workers.let_register(self._metadata.image)
         if self._agent is not None:
-            await self._agent.start()
+            await self._start_testing(self._agent)
         if self._for_nodes is not None:
             await self._for_nodes.start()
         await self._grpc.start()
@@ -300,6 +321,7 @@ class BrokerServer:
         """
         if self._claim is None:
             self._claim = FolderClaim(self._file_system, str(self._config.log_dir), self._config.node_id)
+            self._claim.check_purpose(is_for_tests=self._agent is not None)
         return self._claim
 
     def _hold_grpc_ports(self) -> None:
@@ -692,6 +714,8 @@ class BrokerServer:
             return
         for task in self._watching:
             await end_tasks(task)
+        if self._moved_time is not None:
+            await self._moved_time.stop()
         clean = self._failure is None and self._serving
         if clean:
             await self._lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)

@@ -166,6 +166,10 @@ class Coordinator(ABC, Generic[S]):
             task.add_done_callback(self._ended)
             task.add_done_callback(lambda _, shard=shard: self._loads.pop(shard, None))  # type: ignore[misc]
 
+    def shards(self) -> list[S]:
+        """All shards of this broker, including those that are still being loaded."""
+        return list(self._shards.values())
+
     def _active_shards(self) -> list[S]:
         """Those that are loaded. The log of one may be suspended, and come back in the same epoch."""
         return [shard for shard in self._shards.values() if shard.state is ShardState.ACTIVE]

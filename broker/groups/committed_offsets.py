@@ -41,6 +41,11 @@ def is_outdated(topic: str, value: OffsetValue, topic_id_of: TopicIdOf) -> bool:
     return value.topic_id is None or value.topic_id != topic_id_of(topic)
 
 
+def no_added_age(since_ms: int) -> int:
+    """Outside of test clusters, nothing is older than the clock says."""
+    return 0
+
+
 @dataclass(frozen=True, slots=True)
 class ExpiryRule:
     """When the offsets of one group expire. Times are wall clock, ms."""
@@ -48,17 +53,18 @@ class ExpiryRule:
     retention_ms: int
     since_ms: int | None  # when the group became empty: earlier commits count as made then
     is_subscribed_to: Callable[[str], bool]  # offsets of such a topic do not expire
+    added_age_ms: Callable[[int], int] = no_added_age  # by which a test has aged what is from this time
 
     def expired(self, topic: str, value: OffsetValue, wall_ms: int) -> bool:
         """True if this offset has expired."""
         if self.is_subscribed_to(topic):
             return False
         if value.expire_timestamp_ms is not None:  # asked for by the client, before OffsetCommit version 5
-            return wall_ms >= value.expire_timestamp_ms
+            return wall_ms + self.added_age_ms(value.commit_timestamp_ms) >= value.expire_timestamp_ms
         since_ms = value.commit_timestamp_ms
         if self.since_ms is not None:
             since_ms = max(since_ms, self.since_ms)
-        return wall_ms - since_ms >= self.retention_ms
+        return wall_ms - since_ms + self.added_age_ms(since_ms) >= self.retention_ms
 
 
 class CommittedOffsets:

@@ -136,6 +136,10 @@ class GroupCoordinator(Coordinator[GroupShard]):
         """As `_shard`, but the empty id is refused. Only offsets may be committed for it, as ever."""
         return self._shard(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
 
+    def shard_of(self, group_id: str) -> GroupShard | ErrorCode:
+        """For test clusters: the shard of a group, if it serves."""
+        return self._shard(group_id)
+
     # --- the classic protocol ---
 
     async def join(self, request: JoinRequest) -> JoinResult:

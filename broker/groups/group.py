@@ -135,6 +135,27 @@ class ClassicProtocolGroup(Group, Protocol):
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
         """Replies with a LeaveResult. Administrators also remove members with it."""
 
+    # --- for test clusters ---
+
+    def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
+        """How much time each member has left, and each client that was given a member id."""
+
+    def force_rebalance(self, now_ms: int) -> Effects:
+        """Begins a rebalance although nothing has changed. The group must have members."""
+
+
+class MemberTimeouts(NamedTuple):
+    """What happens to a member if it sends nothing more. Durations are in ms."""
+
+    member_id: str
+    client_id: str | None  # None: it was given its member id, and has not joined with it yet
+    session_left_ms: int
+    quiet_ms: int = 0  # since its session last began again
+    is_connected: bool | None = None  # known only while the group owes it a response
+    rebalance_left_ms: int | None = None  # None: no rebalance waits for it
+    rebalance_waited_ms: int = 0
+    keeps_place: bool = False  # when the rebalance goes on without it
+
 
 class Replacement(NamedTuple):
     """A group that takes the place of another one as soon as the records are in the log, as one batch."""

@@ -19,7 +19,7 @@ from ..coordination.append_queue import Write
 from ..coordination.batches import batch_size_bytes
 from ..coordination.effects import StateRecord
 from ..coordination.shard import ShardState
-from .committed_offsets import Change, ExpiryRule
+from .committed_offsets import Change, ExpiryRule, no_added_age
 from .group_request import OffsetDeleteResult
 from .records import OffsetKey, offset_record
 from .shard import GroupEntry, GroupShard
@@ -36,8 +36,10 @@ _SLICE_MS: Final = 5
 class OffsetRemoval:
     """Deletes and expires the offsets and groups of one shard."""
 
-    def __init__(self, shard: GroupShard) -> None:
+    def __init__(self, shard: GroupShard, added_age_ms: Callable[[int], int] = no_added_age) -> None:
+        """For `added_age_ms`, see `ExpiryRule`."""
         self._shard = shard
+        self._added_age_ms = added_age_ms
         self._config = shard.context.config
         self._clock = shard.clock
 
@@ -135,14 +137,14 @@ class OffsetRemoval:
             if shard.state is not ShardState.ACTIVE or not shard.log.leads():
                 return
             if shard.entries.get(entry.key) is entry:
-                expired += self._expire_group(entry)
+                expired += self.expire_group(entry)
             if self._clock.monotonic_ms() - began_ms >= _SLICE_MS:
                 await asyncio.sleep(0)
                 began_ms = self._clock.monotonic_ms()
         if expired:
             logger.info("offsets_expired partition=%s epoch=%d offsets=%d", shard, shard.log.leader_epoch, expired)
 
-    def _expire_group(self, entry: GroupEntry) -> int:
+    def expire_group(self, entry: GroupEntry) -> int:
         """The number of removed offsets. The group is removed too if it has no members and no offset is left."""
         shard, group = self._shard, entry.machine
         shard.queue.flush()  # a queued commit keeps the group
@@ -163,7 +165,8 @@ class OffsetRemoval:
         group = entry.machine
         if not group.may_expire:
             return None
-        return ExpiryRule(self._config.offsets_retention_ms, group.offsets_expire_since_ms, group.is_subscribed_to)
+        retention_ms, since_ms = self._config.offsets_retention_ms, group.offsets_expire_since_ms
+        return ExpiryRule(retention_ms, since_ms, group.is_subscribed_to, self._added_age_ms)
 
     def _log_failure(self, error: ErrorCode) -> None:
         """Nobody waits for it. The next expiry, or the next coordinator, finds the remaining offsets again."""

@@ -395,6 +395,15 @@ class PartitionLog:
             self.storage.fail(f"a failed append could not be truncated: {second}")
         raise self.storage.error(f"append to {segment.path} failed", error) from error
 
+    def roll(self, now_ms: int) -> None:
+        """Begins a new segment now, unless the active one is empty. :raises KafkaStorageError: the disk failed."""
+        if self._segments.active.size:
+            try:
+                self._reader.load_indexes(self._segments.active)
+                self._roll(self.log_end_offset, now_ms)
+            except (OSError, CorruptFileError) as error:
+                raise self.storage.error("cannot begin a new segment", error) from error
+
     def _roll(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
         """Begins a new segment. `to_delete`: the old one is deleted next. :raises OSError: the disk failed; the old
         segment stays active.

@@ -268,7 +268,7 @@ class ProducerStates:
             elif entry.transaction_start is None and monotonic_ms - entry.idle_since_ms >= expiration_ms:
                 expired.append(producer_id)
         for producer_id in expired:
-            self._forget(producer_id)
+            self.forget(producer_id)
         return len(expired)
 
     def _forget_oldest(self, count: int) -> None:
@@ -282,9 +282,10 @@ class ProducerStates:
             else:
                 spared += 1
         for producer_id in oldest:
-            self._forget(producer_id)
+            self.forget(producer_id)
 
-    def _forget(self, producer_id: int) -> None:
+    def forget(self, producer_id: int) -> None:
+        """Forgets a known producer that has no open transaction."""
         del self._entries[producer_id]
         self.forgotten_up_to = max(self.forgotten_up_to, producer_id)
 

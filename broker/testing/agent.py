@@ -33,6 +33,8 @@ class Agent:
         """`end_fetches` answers all fetches that wait for records."""
         self._end_fetches = end_fetches
         self.broker_id = broker_id
+        self.control_socket = control_socket
+        self.on_request_ended: Callable[[SeenRequest], None] = lambda request: None
         self.commands: dict[str, Command] = {}
         """What the control server can call, by name. The text of an exception goes to the caller."""
         self.exchanges: dict[str, Exchange[Any]] = {}

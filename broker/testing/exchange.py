@@ -115,6 +115,7 @@ class Exchange(Generic[Response]):
             self.request = replace(self.request, outcome=self._outcome, answered=answered)
             self.report()
             del self._agent.exchanges[self.request.id]
+            self._agent.on_request_ended(self.request)
 
     async def _serve(self) -> Response:
         if self._ahead is not None and not await self._ahead.begun:

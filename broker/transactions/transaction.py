@@ -436,6 +436,18 @@ class Transaction:
             gone_ms = self._liveness.ends_ms(self._opened_ms, self._context.disconnect_grace_ms)
         return ends_ms if gone_ms is None else min(ends_ms, gone_ms)
 
+    def hurry(self, now_ms: int) -> None:
+        """For test clusters: what this state waits for is due now. That is the time-out of an open transaction, the
+        Complete record of one that has ended, or the expiry of an id without one."""
+        if self.metadata is None:
+            return
+        if self.metadata.state is TransactionState.ONGOING:
+            self._opened_ms = min(self._opened_ms, now_ms - self.metadata.timeout_ms)
+        elif self.metadata.state.is_prepare:
+            self._complete_at_ms = now_ms
+        else:
+            self._used_ms = now_ms - self._context.expiration_ms
+
     def tick(self, now_ms: int) -> Effects:
         late = [waiting for waiting in self._waiting if waiting.until_ms <= now_ms]
         self._waiting = [waiting for waiting in self._waiting if waiting.until_ms > now_ms]

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from ...proto.testing.messages import ADVANCES_FILE
 from ...proto.transport.node_network import SocketDirectoryError, make_private
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from .broker_link import BrokerLink, Reply
@@ -70,6 +71,7 @@ class BrokerLinks:
         if self._listener is not None:
             self._stop_listening()
             self._path.unlink(missing_ok=True)
+            self._path.with_name(ADVANCES_FILE).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it may have the sockets of the nodes
                 self._path.parent.rmdir()
         with self._lock:

@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from ...proto.testing.messages import ADVANCES_FILE
 from ...proto.transport.node_network import NodeNetwork, SocketDirectoryError, make_private
 from .errors import ClusterStateError, NodeStateError
 from .layout import ClusterLayout, NodeSpec, directory_of
@@ -82,7 +83,7 @@ def remove_sockets(network: NodeNetwork) -> None:
     for folder in (*(path for path in socket_dir.iterdir() if path.is_dir() and not path.is_symlink()), socket_dir):
         with contextlib.suppress(OSError):  # it has other files, or another process removes it at the same time
             for path in folder.iterdir():
-                if path.is_socket() or path.is_symlink() or path.name == _MARK:
+                if path.is_socket() or path.is_symlink() or path.name == _MARK or path.name.startswith(ADVANCES_FILE):
                     path.unlink()
             folder.rmdir()
 

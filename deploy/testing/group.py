@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import GroupIdNotFoundError
 from ...proto.identifiers import TopicPartition
+from ..machine.errors import ClusterStateError
 from ..machine.polling import poll
 from .kit_client import KitClient
 from .leaders import move_leader
@@ -142,6 +143,43 @@ class Group:
         }
         return not requests or all((each.client_id, *name) in known for each in members for name in each.assignment)
 
+    def rebalance(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Begins a rebalance, in which the members give up their partitions and get them again. Each learns of it
+        with its next heartbeat; `wait_stable` waits for the end. With a cooperative assignor of the classic protocol,
+        they join again and keep their partitions.
+
+        :raises ClusterStateError: the group has no members
+        """
+        __tracebackhide__ = True
+        self._disturb("group_rebalance", None, timeout_s)
+
+    def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
+        their next heartbeat or commit: they lose their partitions, and join again.
+
+        :raises ClusterStateError: there is no such member
+        """
+        __tracebackhide__ = True
+        clients = self._disturb("group_evict", client, timeout_s)
+        if client is not None and client not in clients:
+            others = ", ".join(sorted(set(map(repr, clients))))
+            raise ClusterStateError(f"group {self.name!r} has no member with the client id {client!r}, only {others}")
+
+    def _disturb(self, command: str, client: str | None, timeout_s: float) -> list[str]:
+        """Returns the client ids of the members before."""
+        __tracebackhide__ = True
+
+        def look() -> list[str] | NotYet:
+            self.coordinator(timeout_s=timeout_s)  # creates the topic of offsets
+            results = self._client.cluster.control.call(command, {"group": self.name, "client": client})
+            found: list[list[str]] = [each for each in results.values() if each is not None]
+            return max(found, key=len) if found else NotYet("no broker has loaded the group")
+
+        clients = wait_for(look, f"the coordinator of group {self.name!r}", timeout_s)
+        if not clients:
+            raise ClusterStateError(f"group {self.name!r} has no members; call wait_stable() first")
+        return clients
+
     def _described(self) -> GroupDescription | None:
         try:
             found = self._client.admin.describe_consumer_groups([self.name])[self.name]
@@ -219,6 +257,8 @@ class AsyncGroup(Twin[Group]):
     wait_stable = awaitable(Group.wait_stable)
     coordinator = awaitable(Group.coordinator)
     move_coordinator = awaitable(Group.move_coordinator)
+    rebalance = awaitable(Group.rebalance)
+    evict = awaitable(Group.evict)
 
 
 class _LastCommit:

@@ -25,6 +25,7 @@ from .faults import AsyncFault, Faults, slow_broker
 from .group import AsyncGroup, Group
 from .healing import await_health, restore_leaders, revive_nodes
 from .kit_client import KitClient
+from .moved_time import AsyncMovedTime, MovedTime
 from .topic import AsyncTopic, Topic, ensure_topic
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, wait_for
 
@@ -62,6 +63,8 @@ class Kit:
             spare=spare,
         )
         """The nodes: `kill`, `pause`, `cut_off`, `start_node` and more."""
+        self.time = MovedTime(self.cluster)
+        """`klamm.time.advance(days=8)` ages sessions, transactions, records and offsets."""
         self.aio = AsyncKit(self)
         """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
         self._client = KitClient(self.cluster)
@@ -142,6 +145,8 @@ class Kit:
         """
         __tracebackhide__ = True
         self._end_faults()
+        if self.cluster.layout.is_testing:
+            self.time.forget()
         clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
         restore_leaders(self._client)
@@ -250,6 +255,7 @@ class AsyncKit(Twin[Kit]):
     def __init__(self, kit: Kit) -> None:
         super().__init__(lambda: kit)
         self._kit = kit
+        self.time = AsyncMovedTime(lambda: kit.time)
 
     heal = awaitable(Kit.heal)
     reset = awaitable(Kit.reset)

@@ -25,6 +25,8 @@ SET_FAULTS: Final = "set_faults"
 """The command that replaces a broker's faults. It is the first message on each connection."""
 RELEASE: Final = "release"
 FLUSH: Final = "flush"
+ADVANCES_FILE: Final = ".time-advances"
+"""Brokers keep it beside the server's socket, once a test has moved time."""
 
 _REQUEST_FIELDS: Final = tuple(each.name for each in fields(SeenRequest))
 _PARTITION_FIELDS: Final = tuple(each.name for each in fields(SeenPartition))

@@ -11,7 +11,8 @@ import socket
 import stat
 import struct
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -60,8 +61,23 @@ def close_connections_to_nodes(folder: Path) -> None:
     _with_each(close)
 
 
-def _with_each(do: Callable[[socket.socket], None]) -> None:
-    """Calls `do` with a duplicate of each Unix socket that this process has now."""
+def connected_tcp_ports() -> set[int]:
+    """Returns the ports at the other end of this process's TCP connections, without those that were closed there."""
+    ports: set[int] = set()
+
+    def note(found: socket.socket) -> None:
+        port = found.getpeername()[1]
+        with suppress(BlockingIOError):
+            if not found.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+                return
+        ports.add(port)
+
+    _with_each(note, (socket.AF_INET, socket.AF_INET6))
+    return ports
+
+
+def _with_each(do: Callable[[socket.socket], None], families: Collection[int] = ()) -> None:
+    """Calls `do` with a duplicate of each socket of these families that this process has now; by default Unix ones."""
     try:
         descriptors = open_descriptors()
     except OSError:
@@ -71,7 +87,7 @@ def _with_each(do: Callable[[socket.socket], None]) -> None:
             if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 continue
             with socket.socket(fileno=os.dup(descriptor)) as found:  # closes only the duplicate
-                if sys.platform != "win32" and found.family == socket.AF_UNIX:
+                if sys.platform != "win32" and found.family in (families or (socket.AF_UNIX,)):
                     do(found)
         except OSError:  # another thread has closed it meanwhile, or it is not connected
             continue

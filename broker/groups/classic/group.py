@@ -20,13 +20,14 @@ A group without a protocol type never had a member: it only keeps offsets (a "si
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from ....proto.consumer_protocol import ConsumerProtocolError, ConsumerProtocolSubscription
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import WireError
 from ...coordination.effects import Effects, StateRecord, Ticket, Token
+from ..group import MemberTimeouts
 from ..group_config import GroupConfig
 from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
@@ -361,6 +362,36 @@ class ClassicGroup:
 
     def failed(self, token: Token, error: ErrorCode, now_ms: int) -> Effects:
         self._rebalance.failed(token, error, now_ms)
+        return self._rebalance.sessions.take_effects()
+
+    # --- for test clusters ---
+
+    def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
+        pending = [MemberTimeouts(each, None, end_ms - now_ms) for each, end_ms in self.members.pending.items()]
+        return [*(self._timeouts_of(member, now_ms) for member in self.members), *pending]
+
+    def _timeouts_of(self, member: Member, now_ms: int) -> MemberTimeouts:
+        if member.joined or member.syncing:
+            is_connected = member.join_ticket is not None or member.sync_ticket is not None
+            return MemberTimeouts(member.member_id, member.client_id, member.session_timeout_ms, 0, is_connected)
+        left_ms = member.session_deadline_ms - now_ms
+        timeouts = MemberTimeouts(member.member_id, member.client_id, left_ms, member.session_timeout_ms - left_ms)
+        until_ms = self._rebalance.awaited_until_ms(member)
+        if until_ms is None:
+            return timeouts
+        return timeouts._replace(
+            rebalance_left_ms=until_ms - now_ms,
+            rebalance_waited_ms=self._rebalance.wall_ms() - (self._rebalance.state_since_wall_ms or 0),
+            keeps_place=member.is_static and self.state is GroupState.PREPARING_REBALANCE,
+        )
+
+    def force_rebalance(self, now_ms: int) -> Effects:
+        self._rebalance.members_changed(now_ms, "a test has asked for it")
+        return self._rebalance.sessions.take_effects()
+
+    def go_on_without(self, member_ids: Collection[str], now_ms: int) -> Effects:
+        """Ends the rebalance as at its time-out, if it waits for these members alone."""
+        self._rebalance.go_on_without(member_ids, now_ms)
         return self._rebalance.sessions.take_effects()
 
     # --- offsets ---

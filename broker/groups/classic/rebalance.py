@@ -21,7 +21,7 @@ member, so it takes the same time in a group of any size. When `wake_ms` is reac
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from ....cluster.invariant import invariant
@@ -319,6 +319,19 @@ class Rebalance:
     def _set_join_deadline(self, deadline_ms: int) -> None:
         self._join_deadline_ms = deadline_ms
         self.sessions.arm(deadline_ms)
+
+    def awaited_until_ms(self, member: Member) -> int | None:
+        """When the group stops waiting for the member's JoinGroup or SyncGroup; None if it waits for neither."""
+        if self.state is GroupState.PREPARING_REBALANCE:
+            return None if member.joined else self._join_deadline_ms
+        return self._sync_deadline_ms if member.member_id in self.members.pending_sync else None
+
+    def go_on_without(self, member_ids: Collection[str], now_ms: int) -> None:
+        """Completes the rebalance if all other members have joined, and there are any."""
+        if self.state is not GroupState.PREPARING_REBALANCE or self.members.pending or not self.members.joined_count:
+            return
+        if all(member.joined or member.member_id in member_ids for member in self.members):
+            self._complete(now_ms)
 
     def tick(self, now_ms: int) -> None:
         """Expires sessions and unused member ids, and ends a rebalance that waits too long for its members."""

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 
 from ....proto.identifiers import TopicId
 from ..group_request import Partitions
 from ..modern.topics_view import TopicMetadata, TopicsView
 from .current_assignment import reconcile
-from .member import ConsumerGroupMember
+from .member import ConsumerGroupMember, MemberState
 from .records import (
     NO_PARTITIONS,
     Assignment,
@@ -167,6 +168,14 @@ class GroupChange:
         self._must_bump = False
         self.group_epoch += 1
         self._add(ConsumerGroupMetadataKey(self.group_id), ConsumerGroupMetadataValue(self.group_epoch))
+
+    def revoke_all(self, member_id: str) -> None:
+        """The member must give up all its partitions. Then it gets those of its target, as after any revocation."""
+        member = self.members[member_id]
+        if member.state is not MemberState.UNREVOKED_PARTITIONS:
+            held, state = member.assigned_partitions, MemberState.UNREVOKED_PARTITIONS
+            revoking = replace(member, state=state, assigned_partitions={}, partitions_pending_revocation=held)
+            self.put_assignment(revoking if held else member)
 
     # --- 3. target ---
 

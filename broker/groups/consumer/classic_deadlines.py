@@ -40,6 +40,10 @@ class ClassicDeadlines:
         self._steps[member_id] = step, end_ms
         self._next = end_ms if self._next is None else min(self._next, end_ms)
 
+    def end_ms(self, member_id: str) -> int | None:
+        """None if no step is awaited of the member."""
+        return self._steps.get(member_id, ("", None))[1]
+
     def forget(self, member_id: str) -> None:
         """The member has taken its step, or is gone."""
         self._steps.pop(member_id, None)

@@ -25,7 +25,7 @@ from ...coordination.batches import batch_size_bytes
 from ...coordination.effects import Append, Effects, Reply, StateRecord, Ticket, Token
 from ..classic.group import ClassicGroup
 from ..classic.members import size_of
-from ..group import Replacement
+from ..group import MemberTimeouts, Replacement
 from ..group_config import GroupConfig
 from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
@@ -56,7 +56,7 @@ from .codec import encoded
 from .downgrade import Downgrade
 from .heartbeat import Heartbeat
 from .heartbeat_check import check_request, is_leaving, refuse
-from .member import JOIN_EPOCH, ConsumerGroupMember
+from .member import JOIN_EPOCH, ConsumerGroupMember, as_partitions
 from .records import ConsumerGroupKey, ConsumerGroupMetadataKey, ConsumerGroupRecord, ConsumerGroupValue
 from .state import ConsumerGroupState
 from .succession import IsConnected, Succession, Successor
@@ -116,6 +116,7 @@ class ConsumerGroup:
         self._subscribed: frozenset[str] | None = None  # collected on first use after each record
         self._is_too_large_to_downgrade = False  # for one batch
         self._epoch_since_wall_ms = -1  # when the group got its epoch; -1: unknown
+        self._must_revoke_all: set[str] = set()  # members, with their next heartbeat: see `force_rebalance`
 
     # --- identity and state ---
 
@@ -355,6 +356,11 @@ class ConsumerGroup:
             self._topics.look_again()
             return [Reply(ticket, result)]
         if not is_leaving(request):
+            if request.member_id in self._must_revoke_all:
+                self._must_revoke_all.remove(request.member_id)
+                heartbeat.change.revoke_all(request.member_id)
+                assigned = heartbeat.change.members[request.member_id].assigned_partitions
+                result = replace(result, assignment=as_partitions(assigned))
             result = self._expect_next(request, heartbeat.change, result, now_ms)
         appends = self._write(heartbeat.change, now_ms, before)
         return self._then(appends, ticket, result, ConsumerGroupHeartbeatResult)
@@ -467,6 +473,28 @@ class ConsumerGroup:
             return ErrorCode.NONE
         self._classic_deadlines.await_rejoin(member.member_id, member.rebalance_timeout_ms, now_ms)
         return ErrorCode.REBALANCE_IN_PROGRESS
+
+    # --- for test clusters ---
+
+    def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
+        return [self._timeouts_of(member, now_ms) for member in self._state.members.values()]
+
+    def _timeouts_of(self, member: ConsumerGroupMember, now_ms: int) -> MemberTimeouts:
+        member_id, session_ms = member.member_id, self._session_ms(member)
+        left_ms = (self._deadlines.session_end_ms(member_id) or now_ms + session_ms) - now_ms
+        timeouts = MemberTimeouts(member_id, member.client_id, left_ms, session_ms - left_ms)
+        until_ms = self._deadlines.must_revoke_by_ms(member_id) or self._classic_deadlines.end_ms(member_id)
+        if until_ms is None:
+            return timeouts
+        waited_ms = member.rebalance_timeout_ms - (until_ms - now_ms)
+        return timeouts._replace(rebalance_left_ms=until_ms - now_ms, rebalance_waited_ms=waited_ms)
+
+    def force_rebalance(self, now_ms: int) -> Effects:
+        """A new epoch alone would move no partition, and no member would notice it. So each must give up all."""
+        self._must_revoke_all = {each.member_id for each in self._state.members.values() if each.assigned_partitions}
+        change = self._change()
+        change.bump()
+        return self._write(change, now_ms)
 
     # --- offsets ---
 

@@ -61,6 +61,13 @@ class MemberDeadlines:
         self._session_ends[member_id] = now_ms + session_ms
         self._expect(now_ms + session_ms)
 
+    def session_end_ms(self, member_id: str) -> int | None:
+        return self._session_ends.get(member_id)
+
+    def must_revoke_by_ms(self, member_id: str) -> int | None:
+        """None if the member has nothing to revoke."""
+        return self._must_revoke_by.get(member_id, (None, 0))[0]
+
     def _expect(self, end_ms: int) -> None:
         self._next = end_ms if self._next is None else min(self._next, end_ms)
 

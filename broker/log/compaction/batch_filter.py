@@ -50,6 +50,7 @@ class CleaningRules(NamedTuple):
     marker_epochs: Mapping[int, int]  # the epochs of producers of which it only needs the last marker
     is_time_confirmed: bool = True  # False: `now_ms` is in doubt, so no delete horizon is set, and none has passed
     removable_below: int = _INT64_MAX  # all replicas are compacted up to here
+    expired_below: int = 0  # a test has aged the batches below this offset past their delete horizon
 
 
 class Cleaned(NamedTuple):
@@ -106,7 +107,7 @@ def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules)
         return Cleaned(b"", 0, 0, 0)
     if not rules.is_time_confirmed:
         return kept
-    if header.attributes & DELETE_HORIZON_FLAG:
+    if header.attributes & DELETE_HORIZON_FLAG or _is_due(header, rules):
         if not _is_due(header, rules):
             return kept
         if header.next_offset > rules.removable_below:
@@ -125,6 +126,8 @@ def record_keys(batch: bytes, header: RecordBatchHeader) -> Iterator[tuple[int, 
 
 def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
     """True if the batch has a delete horizon, and that has passed."""
+    if header.next_offset <= rules.expired_below:
+        return True
     has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
     return rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
 

@@ -122,10 +122,12 @@ class Cleaning:
         *,
         is_time_confirmed: bool = True,
         removable_below: int = NO_LIMIT,
+        expired_below: int = 0,
     ) -> None:
         """`aborted` are the aborted transactions of the whole log. For the rest, see `CleaningRules`."""
         self._is_time_confirmed = is_time_confirmed
         self._removable_below = removable_below
+        self._expired_below = expired_below
         self._file_system = file_system
         self._directory = directory
         self._config = config
@@ -195,6 +197,8 @@ class Cleaning:
             for batch, header in self._batches(source):
                 if header.next_offset <= start_offset:
                     continue
+                if header.base_offset >= end_offset:
+                    break
                 if header.is_control:
                     offsets.unmarked.discard(header.producer_id)
                     continue
@@ -226,6 +230,7 @@ class Cleaning:
             *needs,
             self._is_time_confirmed,
             self._removable_below,
+            self._expired_below,
         )
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         base_offset = sources[0].base_offset

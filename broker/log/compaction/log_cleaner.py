@@ -54,6 +54,7 @@ class _Candidate:
     key: TopicIdPartition
     log: PartitionLog
     cleanable: Cleanable
+    expired_below: int = 0  # see `CleaningRules`
 
     @property
     def rank(self) -> _Rank:
@@ -79,6 +80,7 @@ class LogCleaner:
         self._task: asyncio.Task[None] | None = None
         self._running: tuple[PartitionLog, Cleaning] | None = None
         self._chosen: PartitionLog | None = None
+        self._one_at_a_time = asyncio.Lock()
 
     def start(self) -> None:
         """Starts the work on the running loop."""
@@ -141,14 +143,29 @@ class LogCleaner:
         """Returns True if the log was compacted, at least in part."""
         if not ranking:
             return False
-        candidate = self._due(heappop(ranking)[-1])  # by now it may be removed, or clean
-        return candidate is not None and await self._clean_or_say_why_not(candidate)
+        async with self._one_at_a_time:
+            candidate = self._due(heappop(ranking)[-1])  # by now it may be removed, or clean
+            return candidate is not None and await self._clean_or_say_why_not(candidate)
+
+    async def clean_now(self, key: TopicIdPartition, end_offset: int, expired_below: int) -> None:
+        """For test clusters: compacts a log from its start, whether or not that is due. See `CleaningRules`.
+
+        `end_offset` is the end of a batch in a segment that is rolled, flushed and committed, and no open transaction
+        begins before it.
+        """
+        async with self._one_at_a_time:
+            log = self._logs.get(key)
+            if log is not None and self.may_clean(log) and log.log_start_offset < end_offset:
+                cleanable = Cleanable(log.log_start_offset, max(end_offset, log.cleaned_to), 0, 0, True)
+                await self._clean_or_say_why_not(_Candidate(key, log, cleanable, expired_below))
+
+    def may_clean(self, log: PartitionLog) -> bool:
+        """False for a damaged log, too: a missing record would pass for one that was replaced (rule 39)."""
+        return log.config.compacted and log.failure is None and log.uncleanable is None and not log.damage
 
     def _due(self, key: TopicIdPartition) -> _Candidate | None:
         log = self._logs.get(key)
-        if log is None or not log.config.compacted or log.failure is not None or log.uncleanable is not None:
-            return None
-        if log.damage:  # a missing record would pass for one that was replaced (rule 39)
+        if log is None or not self.may_clean(log):
             return None
         if log.flush_due and log.on_flush_wanted is not None:  # after a restart, no append may have done that
             log.on_flush_wanted(log)
@@ -182,7 +199,7 @@ class LogCleaner:
     async def _clean_or_say_why_not(self, candidate: _Candidate) -> bool:
         log = self._chosen = candidate.log
         try:
-            cleaned = await self._clean(log, candidate.cleanable)
+            cleaned = await self._clean(log, candidate.cleanable, candidate.expired_below)
             self._chosen = None
             return cleaned
         except KafkaStorageError as error:
@@ -197,7 +214,7 @@ class LogCleaner:
         self._chosen = None
         return False
 
-    async def _clean(self, log: PartitionLog, cleanable: Cleanable) -> bool:
+    async def _clean(self, log: PartitionLog, cleanable: Cleanable, expired_below: int) -> bool:
         """Returns True if the log was compacted, at least in part. :raises KafkaError, OSError: see `Cleaning`."""
         # Imported when first needed, and in a thread: loading the record codec would block the event loop too long.
         await asyncio.to_thread(import_module, ".cleaning", __package__)
@@ -232,6 +249,7 @@ class LogCleaner:
             aborted,
             is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
             removable_below=log.removal_marks.removable_below(),
+            expired_below=expired_below,
         )
         self._running = (log, cleaning)
         needed = [segment for _, segment in parts]

@@ -50,8 +50,8 @@ def test_one_that_is_dirty_again_at_once_keeps_no_other_waiting(monkeypatch: pyt
     cleaner, cleaned = disk.manager.cleaner, []
     clean = cleaner._clean
 
-    async def clean_and_write(log: PartitionLog, cleanable: Cleanable) -> bool:
-        done = await clean(log, cleanable)
+    async def clean_and_write(log: PartitionLog, cleanable: Cleanable, expired_below: int) -> bool:
+        done = await clean(log, cleanable, expired_below)
         cleaned.append(log)
         write(disk.log)
         if len(cleaned) == 2:

@@ -1,0 +1,168 @@
+"""Ages the replicas of one broker: retention, compaction, and the expiry of idle producers.
+
+Leaders move their log start, and followers take it over. Each replica compacts by itself, and removes tombstones and
+markers only once all are compacted past them (rule 41). Internal topics are left alone: no client sees their logs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from ....cluster.clock import Clock
+from ....cluster.image import MetadataImage
+from ....cluster.topic_config import is_internal_topic
+from ....proto.errors import KafkaStorageError
+from ....proto.identifiers import Offset
+from ...config import BrokerConfig
+from ...log.folder.config import LogManagerConfig
+from ...log.partition_log import PartitionLog
+from ...log.retention import SegmentAge
+from ...replication.partition import Partition
+from ...replication.replica_manager import ReplicaManager
+from . import log_rules
+from .advances import Advances, AgedPart, added_below
+
+_PASSES_MAX: Final = 3
+"""Compaction removes the last records of a transaction in one pass, and its marker in the next."""
+
+
+class LogAgeing:
+    """Lives on the broker's event loop. Calls of `apply` must not overlap."""
+
+    def __init__(
+        self,
+        replicas: ReplicaManager,
+        advances: Advances,
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+        config: BrokerConfig,
+    ) -> None:
+        self._replicas = replicas
+        self._logs = replicas.log_manager
+        self._advances = advances
+        self._image = image
+        self._clock = clock
+        self._compacts = config.log_cleaner.enable
+        self._purged: dict[str, tuple[int, int]] = {}  # by log: below which offset, and after how many advances
+
+    def _partitions(self) -> list[Partition]:
+        found = self._replicas.partitions.by_name.values()
+        return [each for each in found if not is_internal_topic(each.topic) and each.log.failure is None]
+
+    def mark(self) -> dict[str, list[Any]]:
+        """Begins new segments. Returns for each log with records: whether this broker leads it, and its `LogEnd`."""
+        now_ms, ends = self._clock.wall_ms(), {}
+        for partition in self._partitions():
+            log, leads = partition.log, partition.leader is not None
+            end_offset = log.log_end_offset if leads else partition.high_watermark
+            if end_offset:
+                times = [log_rules.written_ms(each, now_ms) for each in _segments(log) if each.size_bytes]
+                ends[str(partition.topic_id_partition)] = [leads, end_offset, max(times, default=now_ms)]
+            if leads and end_offset:
+                log.roll(now_ms)
+        return ends
+
+    async def apply(self) -> list[str]:
+        """Does what is due. Returns what it has yet to wait for."""
+        waiting = []
+        for partition in self._partitions():
+            parts = self._advances.of_log(str(partition.topic_id_partition))
+            if not parts or partition.closed is not None:
+                continue
+            try:
+                reason = await self._apply_to(partition, parts)
+            except KafkaStorageError as error:
+                reason = None if partition.closed is not None else str(error)
+            if reason is not None:
+                waiting.append(f"{partition}: {reason}")
+        if any(_has_deleted_segment(each.log) for each in self._partitions()):
+            await self._logs.apply_retention()
+        return waiting
+
+    async def _apply_to(self, partition: Partition, parts: list[AgedPart]) -> str | None:
+        log, end_offset = partition.log, parts[0].end.offset
+        if partition.leader is not None and (log.config.compacted or partition.high_watermark < end_offset):
+            partition.leader.log_start_advanced()  # with that, idle followers also learn how far all are compacted
+        if log.segments.active.base_offset < end_offset <= log.log_end_offset:
+            log.roll(self._clock.wall_ms())
+        self._forget_idle_producers(log, parts)
+        lagging = self._delete(partition, parts)
+        is_withheld = self._compacts and await self._compact(partition, parts)
+        if partition.high_watermark < end_offset and self._is_replicating(partition):
+            return "its newest records are not committed"
+        if lagging:
+            return f"the followers {lagging} have not deleted the old records"
+        return "it waits until all replicas are compacted" if is_withheld else None
+
+    def _in_sync(self, partition: Partition) -> tuple[int, ...]:
+        found = self._image().partition(*partition.topic_id_partition)
+        return () if found is None or found.leader is None else found.isr
+
+    def _is_replicating(self, partition: Partition) -> bool:
+        needed = partition.config.effective_min_insync_replicas(partition.replication_factor)
+        return partition.in_isr and len(self._in_sync(partition)) >= needed
+
+    def _forget_idle_producers(self, log: PartitionLog, parts: list[AgedPart]) -> None:
+        states, limit_ms = log.producer_states, LogManagerConfig().producer_id_expiration_ms
+        for producer_id in tuple(states):
+            entry = states.get(producer_id)
+            if entry is None or entry.transaction_start is not None:
+                continue
+            idle_ms = self._advances.for_stored(entry.last_timestamp_ms)  # that of a marker, if one came last
+            if entry.batches:
+                idle_ms = min(idle_ms, added_below(parts, entry.batches[-1].last_offset + 1))
+            if idle_ms >= limit_ms:
+                states.forget(producer_id)
+
+    def _delete(self, partition: Partition, parts: list[AgedPart]) -> list[int]:
+        """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
+        log, leader = partition.log, partition.leader
+        if leader is None or log.damage:
+            return []
+        wanted = log_rules.deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
+        if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
+            leader.advance_log_start_to(Offset(start))
+        starts, in_sync = leader.follower_log_starts, self._in_sync(partition)
+        followers = [each for each in leader.state.followers if each in in_sync]
+        return [each for each in followers if starts.get(each, 0) < log.log_start_offset]
+
+    async def _compact(self, partition: Partition, parts: list[AgedPart]) -> bool:
+        """Returns True if tombstones or markers wait for other replicas, all of which are in sync."""
+        log, key, cleaner = partition.log, partition.topic_id_partition, self._logs.cleaner
+        if not cleaner.may_clean(log):
+            return False
+        now_ms = self._clock.wall_ms()
+        wanted = min(log_rules.compacted_below(parts, log.config, now_ms), partition.last_stable_offset)
+        if wanted <= log.log_start_offset:
+            return False
+        segment = log.segments.containing(wanted - 1)
+        if segment is log.segments.active or log.segments.end_of(segment) > partition.high_watermark:
+            return self._is_replicating(partition)
+        if wanted > log.cleaned_to:
+            await log.flush()
+            await cleaner.clean_now(key, wanted, 0)
+        expired = min(log_rules.expired_below(parts, log.config, now_ms), wanted)
+        if expired > log.removal_marks.removable_below():
+            return len(self._in_sync(partition)) >= partition.replication_factor
+        if expired and self._purged.get(str(key)) != (expired, len(parts)):
+            for _ in range(_PASSES_MAX):
+                size_bytes = log.size_bytes
+                await cleaner.clean_now(key, wanted, expired)
+                if log.size_bytes == size_bytes:
+                    break
+            self._purged[str(key)] = (expired, len(parts))
+        return False
+
+    def forget(self) -> None:
+        self._purged.clear()
+
+
+def _segments(log: PartitionLog) -> list[SegmentAge]:
+    ends = log.segments.ends(log.log_end_offset)
+    pairs = zip(log.segments, ends, strict=True)
+    return [SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms) for segment, end in pairs]
+
+
+def _has_deleted_segment(log: PartitionLog) -> bool:
+    return log.segment_count > 1 and log.segments.ends(log.log_end_offset)[0] <= log.log_start_offset
