@@ -126,15 +126,13 @@ class Agent:
     def _set_faults(self, faults: list[Any]) -> None:
         """`faults` has the id and the rule of each, and whether it has hits left."""
         old = self._faults
-        new_ids = {number for number, _, _ in faults} - old.keys()
-        self._faults = {
-            number: old.pop(number, None) or ActiveFault(number, rule_of(rule)) for number, rule, _ in faults
-        }
+        new = {number: ActiveFault(number, rule_of(rule)) for number, rule, _ in faults if number not in old}
+        self._faults = new | {number: old[number] for number, _, _ in faults if number in old}
         self._armed = [self._faults[number] for number, _, is_armed in faults if is_armed]
-        for removed in old.values():
-            removed.end()
+        for removed in old.keys() - self._faults.keys():
+            old[removed].end()
         # Otherwise the next records would pass the new fault, in the response to a fetch that began before it.
-        if any(each.id in new_ids and each.precedes("Fetch") for each in self._armed):
+        if any(each.id in new and each.precedes("Fetch") for each in self._armed):
             self._end_fetches()
 
     def _release(self, request_ids: list[str], drop: bool) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 
+from ...proto.testing.api_errors import error_in_version
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import Outcome, SeenRequest
 from .call import Call, ConnectionCut, Response
@@ -160,7 +161,17 @@ class Exchange(Generic[Response]):
 
     def _faults(self) -> list[ActiveFault]:
         faults = self._agent.faults_for(self.request)
-        return [each for each in faults if each.rule.action.kind != "error" or self._call.can_fail(each.rule)]
+        return [each for each in faults if each.rule.action.kind != "error" or self._can_fail(each)]
+
+    def _can_fail(self, fault: ActiveFault) -> bool:
+        rule = self._error_rule(fault)
+        return rule.action.error is not None and self._call.can_fail(rule)
+
+    def _error_rule(self, fault: ActiveFault) -> FaultRule:
+        """The fault's rule, with the error as this version of the request knows it."""
+        rule, request = fault.rule, self.request
+        error = error_in_version(rule.action.error or "", request.api, request.version)
+        return rule if error == rule.action.error else replace(rule, action=replace(rule.action, error=error))
 
     def _noted(self, hits: list[ActiveFault]) -> list[ActiveFault]:
         if hits:
@@ -169,7 +180,9 @@ class Exchange(Generic[Response]):
         return hits
 
     async def _do_work(self, refusal: ActiveFault | None) -> Response:
-        work: Awaitable[Response] = self._call.start() if refusal is None else self._call.refuse(refusal.rule)
+        work: Awaitable[Response] = (
+            self._call.start() if refusal is None else self._call.refuse(self._error_rule(refusal))
+        )
         self._work = asyncio.ensure_future(work)
         _settle(self._progress.begun, True)
         if not self._work.done():
@@ -207,7 +220,7 @@ class Exchange(Generic[Response]):
         action = fault.rule.action
         self._reach(fault)
         if action.kind == "error":
-            response = self._call.with_error(response, fault.rule)
+            response = self._call.with_error(response, self._error_rule(fault))
             self.request = self._call.describe(self.request, response)
         elif action.kind == "throttle":
             self._stream.throttle = fault, time.monotonic() + (action.seconds or 0)

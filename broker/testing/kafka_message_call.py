@@ -62,7 +62,8 @@ class MessageCall:
 
     def fields(self) -> dict[str, Any]:
         """What the request says, as arguments of `SeenRequest`. Of several groups or ids, it has the first."""
-        request, found = self._request, {}
+        request = self._request
+        found: dict[str, Any] = {}
         for part in reversed([each for each in self._parts if each.topic is None]):
             found |= {
                 to: value for name, to in _FIELDS.items() if (value := getattr(part.entity, name, None)) is not None

@@ -60,7 +60,7 @@ class Part(NamedTuple):
     @property
     def error(self) -> str | None:
         """The name of this node's own error."""
-        field = _shape(type(self.entity)).error
+        field = _shape(self.entity.__class__).error
         number = 0 if field is None else getattr(self.entity, field)
         return ErrorCode.of(number).name if number else None
 
@@ -91,7 +91,7 @@ def only(request: Any, names: TopicNames, selects: Selects, topic: str | None = 
         field: tuple(
             kept for each in _elements(request, field) if (kept := only(each, names, selects, topic)) is not None
         )
-        for field in _shape(type(request)).lists
+        for field in _shape(request.__class__).lists
     }
     return dataclasses.replace(request, **lists) if any(lists.values()) else None
 
@@ -114,7 +114,7 @@ def with_error(
     response: Any, names: TopicNames, error: ErrorCode, fails: Callable[[Part], bool], topic: str | None = None
 ) -> Any:
     """Puts the error in place of the results of the topmost nodes that can have one and for which `fails` is true."""
-    kind = type(response)
+    kind = response.__class__
     shape, children = _shape(kind), _children(response)
     topic, partition = _place(response, names, topic)
     if shape.error is not None and fails(Part(topic, partition, response, not children)):
@@ -135,11 +135,11 @@ def merged(response: Any, other: Any, names: TopicNames) -> Any:
             children.append(each)
         else:
             children[at] = merged(children[at], each, names)
-    return dataclasses.replace(response, **{_shape(type(response)).lists[0]: tuple(children)})
+    return dataclasses.replace(response, **{_shape(response.__class__).lists[0]: tuple(children)})
 
 
 def _children(entity: Any) -> list[Any]:
-    return [each for field in _shape(type(entity)).lists for each in _elements(entity, field)]
+    return [each for field in _shape(entity.__class__).lists for each in _elements(entity, field)]
 
 
 def _elements(entity: Any, field: str) -> Iterable[Any]:
@@ -153,7 +153,7 @@ def _place(entity: Any, names: TopicNames, topic: str | None) -> tuple[str | Non
         return topic, entity
     if isinstance(entity, _TopicName):
         return str(entity), None
-    shape = _shape(type(entity))
+    shape = _shape(entity.__class__)
     if shape.topic == "resource_name":
         return (entity.resource_name if entity.resource_type == _TOPIC_RESOURCE else None), None
     if shape.topic is not None:
@@ -192,7 +192,7 @@ def _first(wanted: tuple[str, ...], fields: Mapping[str, Any]) -> str | None:
 def _kept(kind: Any, source: Any) -> dict[str, Any]:
     """The fields that say what a node of a response is about, taken from a node of the request or the response."""
     fields = kind.__dataclass_fields__
-    if not dataclasses.is_dataclass(source):
+    if isinstance(source, int | str):
         return {_first(_KEY_FIELDS, fields) or "": source}
     values = {name: getattr(source, name) for name in _KEPT_FIELDS if name in fields and hasattr(source, name)}
     if "user" in fields and hasattr(source, "name"):

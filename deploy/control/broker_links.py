@@ -30,20 +30,21 @@ class BrokerLinks:
     def __init__(
         self,
         path: Path,
-        lock: threading.Condition,
         on_message: Callable[[BrokerLink, list[Any]], None],
         on_lost: Callable[[BrokerLink], None],
         is_urgent: Callable[[], bool],
     ) -> None:
         """`is_urgent` says whether messages must be read at once, although no call waits."""
         self._path = path
-        self._lock = lock
+        mutex = threading.RLock()
+        self.lock = threading.Condition(mutex)
+        """It is notified after each message."""
         self._on_message = on_message
         self._on_lost = on_lost
         self._is_urgent = is_urgent
         self._listener: tuple[socket.socket, threading.Thread] | None = None
         self._readers: dict[BrokerLink, threading.Thread] = {}
-        self._wake = threading.Condition(lock)
+        self._wake = threading.Condition(mutex)
         self._waiting_calls = 0
 
     def start(self) -> None:
@@ -74,7 +75,7 @@ class BrokerLinks:
             self._path.with_name(ADVANCES_FILE).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it may have the sockets of the nodes
                 self._path.parent.rmdir()
-        with self._lock:
+        with self.lock:
             readers = dict(self._readers)
             for link in readers:
                 link.hang_up()
@@ -99,14 +100,14 @@ class BrokerLinks:
         :raises ClusterStateError: the command has failed
         :raises WaitTimeoutError: a broker has not answered
         """
-        with self._lock:
+        with self.lock:
             self._waiting_calls += 1
             self._wake.notify_all()
         try:
             for link, reply in replies.items():
                 _wait_for(link, reply, command, timeout_s)
         finally:
-            with self._lock:
+            with self.lock:
                 self._waiting_calls -= 1
         return {link.broker_id or 0: reply.result for link, reply in replies.items() if reply.has_result}
 
@@ -117,25 +118,25 @@ class BrokerLinks:
             while all(key.fileobj is listener for key, _ in selector.select()):
                 link = BrokerLink(listener.accept()[0])
                 thread = threading.Thread(target=self._read, args=(link,), name="klamm-control-link", daemon=True)
-                with self._lock:
+                with self.lock:
                     self._readers[link] = thread
                     thread.start()
 
     def _read(self, link: BrokerLink) -> None:
         try:
             for messages in link.read():
-                with self._lock:
+                with self.lock:
                     for message in messages:
                         self._on_message(link, message)
-                    self._lock.notify_all()
+                    self.lock.notify_all()
                     if not self._waiting_calls and not self._is_urgent() and self._listener is not None:
                         self._wake.wait(REST_SECONDS)
         finally:
-            with self._lock:
+            with self.lock:
                 del self._readers[link]
                 link.close()
                 self._on_lost(link)
-                self._lock.notify_all()
+                self.lock.notify_all()
 
 
 def _wait_for(link: BrokerLink, reply: Reply, command: str, timeout_s: float) -> None:

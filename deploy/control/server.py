@@ -7,7 +7,6 @@ restart, so counts hold for the whole cluster and outlive a broker. Its methods 
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Unpack
@@ -33,11 +32,11 @@ class ControlServer:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._lock = threading.Condition()
         self._faults = FaultTable()
         self._log = RequestLog()
         self._subscribers: list[Callable[[SeenRequest], None]] = []
-        self._links = BrokerLinks(path, self._lock, self._receive, self._lose, self._is_urgent)
+        self._links = BrokerLinks(path, self._receive, self._lose, self._is_urgent)
+        self._lock = self._links.lock
 
     def start(self) -> None:
         """Listens. Call it again if the socket may have been removed. :raises ClusterStateError: it cannot"""

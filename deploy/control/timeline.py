@@ -53,7 +53,7 @@ def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
     if status.matched:
         return f"{_count(status.matched, 'request')} matched, and {status.hits or 'none'} hit"
     if any(map(selector.matches, requests)):
-        return "the matching requests came before the fault was added, or their responses had no place for it"
+        return "the matching requests came before the fault was added, or their responses cannot have this error"
     similar = [each for each in requests if selector.api in (None, each.api)]
     if not similar:
         return f"no {selector.api or 'single'} request came" + _listed("; there were ", [each.api for each in requests])

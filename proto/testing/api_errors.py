@@ -144,3 +144,44 @@ REQUEST_ERRORS: Final = frozenset(
     "FETCH_SESSION_TOPIC_ID_ERROR".split()
 )
 """The errors that are about a group, a producer or a session. Kafka never gives one to some partitions alone."""
+
+_EPOCHS: Final = {"Fetch": 9, "ListOffsets": 4}
+_MEMBER_EPOCHS: Final = {"OffsetCommit": 9, "OffsetFetch": 9}
+_NEWER_ERRORS: Final[Mapping[str, tuple[Mapping[str, int], str | None]]] = {
+    "PRODUCER_FENCED": (
+        {"InitProducerId": 4, "AddPartitionsToTxn": 2, "AddOffsetsToTxn": 2, "EndTxn": 2, "TxnOffsetCommit": 3},
+        "INVALID_PRODUCER_EPOCH",
+    ),
+    "TRANSACTION_ABORTABLE": (
+        {
+            "Produce": 11,
+            "InitProducerId": 5,
+            "AddPartitionsToTxn": 5,
+            "AddOffsetsToTxn": 4,
+            "EndTxn": 4,
+            "TxnOffsetCommit": 4,
+        },
+        "INVALID_TXN_STATE",
+    ),
+    "UNKNOWN_TOPIC_ID": (
+        {"Produce": 13, "Fetch": 13, "Metadata": 12, "OffsetCommit": 10, "OffsetFetch": 10, "DeleteTopics": 6},
+        "UNKNOWN_TOPIC_OR_PARTITION",
+    ),
+    "INCONSISTENT_TOPIC_ID": ({"Fetch": 13}, None),
+    "FENCED_LEADER_EPOCH": (_EPOCHS, "NOT_LEADER_OR_FOLLOWER"),
+    "UNKNOWN_LEADER_EPOCH": (_EPOCHS, "NOT_LEADER_OR_FOLLOWER"),
+    "OFFSET_NOT_AVAILABLE": ({"ListOffsets": 5}, "LEADER_NOT_AVAILABLE"),
+    "UNSTABLE_OFFSET_COMMIT": ({"OffsetFetch": 7}, None),
+    "STALE_MEMBER_EPOCH": (_MEMBER_EPOCHS, None),
+    "FENCED_MEMBER_EPOCH": (_MEMBER_EPOCHS, None),
+    "FETCH_SESSION_ID_NOT_FOUND": ({"Fetch": 7}, None),
+    "INVALID_FETCH_SESSION_EPOCH": ({"Fetch": 7}, None),
+    "FETCH_SESSION_TOPIC_ID_ERROR": ({"Fetch": 7}, None),
+}
+"""The first version of each API that has the error, and what older versions get in the same situation."""
+
+
+def error_in_version(error: str, api: str, version: int | None) -> str | None:
+    """The error as Kafka gives it in this version of the API, or None if it never does. gRPC has no version."""
+    first_versions, older = _NEWER_ERRORS.get(error, ({}, None))
+    return error if version is None or version >= first_versions.get(api, 0) else older

@@ -155,6 +155,18 @@ def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test],
     run(test)
 
 
+def test_an_old_client_gets_no_error_that_it_cannot_know(run: Callable[[Test], None]) -> None:
+    async def test(listener: FaultyListener, client: KafkaClient) -> None:
+        await listener.add("Produce", error("TRANSACTION_ABORTABLE"), times=2)
+        for version, expected in ((10, "INVALID_TXN_STATE"), (11, "TRANSACTION_ABORTABLE")):
+            produce(client, version=version)
+            assert await produced(client) == [expected]
+        fault = await listener.add("Fetch", error("FETCH_SESSION_ID_NOT_FOUND"))
+        assert (not (await fetch(client, 0, version=6)).responses[0].partitions[0].error_code, fault.hits) == (True, 0)
+
+    run(test)
+
+
 def test_an_error_closes_the_connection_of_a_producer_that_wants_no_response(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add("Produce", error("NOT_LEADER_OR_FOLLOWER"))
