@@ -40,7 +40,7 @@ class Agent:
         self.exchanges: dict[str, Exchange[Any]] = {}
         """The requests that have not ended, by id."""
         self._channel = Channel(control_socket, broker_id, self._receive, self._lose_server)
-        self.send = self._channel.send
+        self.send: Callable[..., None] = self._channel.send
         self._faults: dict[int, ActiveFault] = {}
         self._armed: list[ActiveFault] = []  # those that have hits left
         self._questions: dict[int, asyncio.Future[list[ActiveFault]]] = {}

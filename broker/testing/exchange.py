@@ -9,17 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+from typing import Any, Generic, NamedTuple, Protocol
 
 from ...proto.testing.api_errors import error_in_version
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import Outcome, SeenRequest
 from .call import Call, ConnectionCut, Response
-
-if TYPE_CHECKING:
-    from .agent import Agent
 
 
 class ActiveFault:
@@ -42,6 +39,22 @@ class ActiveFault:
         self.ended.set_result(None)
 
 
+class AgentPort(Protocol):
+    """What an exchange needs of the broker's `Agent`."""
+
+    exchanges: dict[str, Exchange[Any]]
+    send: Callable[..., None]
+    on_request_ended: Callable[[SeenRequest], None]
+
+    def new_request_id(self) -> str: ...
+
+    def faults_for(self, request: SeenRequest) -> list[ActiveFault]: ...
+
+    def ask(
+        self, request: SeenRequest, faults: list[ActiveFault], after_work: bool
+    ) -> Awaitable[list[ActiveFault]]: ...
+
+
 class _Progress(NamedTuple):
     """What the next request of a stream waits for. A result of False: the connection is being closed."""
 
@@ -52,7 +65,7 @@ class _Progress(NamedTuple):
 class Stream:
     """The requests of one connection."""
 
-    def __init__(self, agent: Agent) -> None:
+    def __init__(self, agent: AgentPort) -> None:
         self.agent = agent
         self.last: _Progress | None = None
         self.is_cut = False  # the broker has closed the connection, not the client
