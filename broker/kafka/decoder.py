@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from types import NoneType
 from typing import Any, Final, get_args, get_origin
 
+from ...proto.errors import ErrorCode
 from ...proto.kafka_types import Buffer, WireError, WireReader
 
 Read = Callable[[WireReader], Any]
@@ -32,6 +33,9 @@ _PRIMITIVES: Final[dict[str, Read]] = {
     "records": WireReader.byte_string,
     "timedelta_i32": lambda reader: timedelta(milliseconds=reader.int32()),
     "timedelta_i64": lambda reader: _long_time(reader.int64()),
+    # Only responses have these two. A broker of a test cluster reads its own.
+    "error_code": lambda reader: ErrorCode.of(reader.int16()),
+    "datetime_i64": lambda reader: datetime.fromtimestamp(reader.int64() / 1000, UTC),
 }
 _NULLABLE_PRIMITIVES: Final[dict[str, Read]] = {
     **_PRIMITIVES,

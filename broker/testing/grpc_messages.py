@@ -179,7 +179,8 @@ def without(api: GrpcApi, request: Any, selects: Selects) -> Any:
 
 def add_refused(api: GrpcApi, request: Any, response: Any, error: ErrorCode, selects: Selects) -> None:
     """Adds the entries that `without` has left out to the response, with the error, and in the request's order."""
-    entries, order = api.answered(response), {}
+    entries = api.answered(response)
+    order: dict[object, int] = {}
     for index, each in enumerate(api.asked(request)):
         order.setdefault(api.place(each), index)
         if selects(*api.place(each)):

@@ -6,13 +6,12 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from functools import cache
 from typing import Any, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
-from ..kafka.kio_import import import_kio
+from ..kafka.decoder import decode
 from ..kafka.messages import class_name
 from ..kafka.route import Route, encoded_response
 from ..kafka.throttling import with_throttle_time
@@ -99,7 +98,7 @@ class MessageCall:
         return b"".join(encoded_response(self._route, response))
 
     def _decode(self, response: bytes) -> Any:
-        return _reader(self._kind)(response, 0)[0]
+        return decode(self._kind, response)[0]
 
     # --- errors ----------------------------------------------------------------------------------------------
 
@@ -196,10 +195,3 @@ def _asked(part: Part) -> SeenPartition:
         offset=getattr(entity, "committed_offset", getattr(entity, "offset", None)),
         timestamp=getattr(entity, "timestamp", None),
     )
-
-
-@cache
-def _reader(kind: Any) -> Callable[[bytes, int], tuple[Any, int]]:
-    """kio's own decoder is safe here, because the broker has written these bytes itself."""
-    reader: Callable[[bytes, int], tuple[Any, int]] = import_kio("kio.serial").entity_reader(kind)
-    return reader

@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
+from datetime import UTC, datetime
 from random import Random
 from typing import Any, get_args, get_origin
 
@@ -182,6 +183,13 @@ def test_metadata_keeps_its_brokers_and_needs_a_topic() -> None:
 def test_what_is_seen(name: str, version: int, given: Any, response: Any, expected: dict[str, Any]) -> None:
     seen = run(Served(name, version, given, response).done)
     assert {field: getattr(seen, field) for field in expected} == expected
+
+
+def test_a_transaction_without_a_start_time_is_described() -> None:
+    """That is -1 on the wire, which kio's own decoder refuses."""
+    state = {"transactional_id": "id", "transaction_start_time": datetime.fromtimestamp(-0.001, UTC)}
+    served = Served("describe_transactions", 0, {"transactional_ids": ["id"]}, {"transaction_states": [state]})
+    assert run(served.done).transactional_id == "id"
 
 
 def test_offsets_that_are_looked_up_are_seen() -> None:
