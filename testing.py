@@ -12,10 +12,12 @@ from .deploy.control.fault import Fault
 from .deploy.local import LocalCluster
 from .deploy.machine.errors import WaitTimeoutError
 from .deploy.machine.waiting import async_wait_until, wait_until
+from .deploy.testing.delivery_checks import DeliveryError
 from .deploy.testing.faults import AsyncFault
 from .deploy.testing.group import AsyncGroup, Group
 from .deploy.testing.kit import AsyncKit, Kit
 from .deploy.testing.moved_time import AsyncMovedTime, MovedTime
+from .deploy.testing.program import AsyncProgram, Program, ProgramError
 from .deploy.testing.record import Record
 from .deploy.testing.topic import AsyncTopic, Topic
 from .proto.testing.fault_rule import Action, FaultRule, Selector
@@ -27,13 +29,17 @@ __all__ = [
     "AsyncGroup",
     "AsyncKit",
     "AsyncMovedTime",
+    "AsyncProgram",
     "AsyncTopic",
+    "DeliveryError",
     "Fault",
     "FaultRule",
     "Group",
     "Kit",
     "LocalCluster",
     "MovedTime",
+    "Program",
+    "ProgramError",
     "Record",
     "SeenPartition",
     "SeenRequest",

@@ -153,7 +153,7 @@ class BrokerServer:
         )
         self._agent: Agent | None = None
         self._moved_time: TimeCommands | None = None
-        self._routes: Callable[[int], Routes] = plain_routes
+        self._routes: Callable[[int, int], Routes] = plain_routes
         self._make_service: Callable[..., BrokerService] = BrokerService
         if testing is not None:
             self._prepare_testing(testing)

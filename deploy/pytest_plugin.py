@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from .local import LocalCluster
     from .testing.kit import Kit
 
+pytest_plugins = ("klamm.deploy.testing.explorer.pytest_mark",)
+
 KIT = pytest.StashKey["Kit"]()
 """In the stash of a test that uses `klamm` or `klamm_isolated`."""
 _POOL = pytest.StashKey[KitPool]()
@@ -248,6 +250,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
 def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
     """Why a test fails although its own assertions hold."""
     reasons: list[str] = []
+    reasons += kit._programs.problems()
     reasons += kit._faults.complaints()
     return reasons
 
@@ -259,6 +262,7 @@ def _sections(item: pytest.Item, kit: Kit | None) -> Iterator[tuple[str, str]]:
     nodes = [node for cluster in item.stash[_CLUSTERS] for node in cluster.layout.nodes]
     yield "Warnings of Klamm's nodes", "\n".join(warnings_since(nodes, item.stash[_LOG_SIZES]))
     if kit is not None:
+        yield from kit._programs.outputs()
         yield "Requests that Klamm has seen", _timeline(kit)
 
 

@@ -122,7 +122,7 @@ class Connection(asyncio.BufferedProtocol):
             client = identify(address[0], self._certificate(), self._listener.principal_rules)
         except LoginError as error:
             refusal = refusal or str(error)
-        self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0])
+        self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0], address[1])
         if not refusal:
             self._throttle_new(self._limits.pause_for_new(self._listener.name))
         if self._listener.sasl is not None:

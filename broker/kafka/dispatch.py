@@ -92,12 +92,14 @@ class Dispatcher:
         "client",
     )
 
-    def __init__(self, listener: ListenerContext, connection_id: int, client: ClientIdentity, address: str) -> None:
-        """`address` is the client's IP address, as the socket reports it."""
+    def __init__(
+        self, listener: ListenerContext, connection_id: int, client: ClientIdentity, address: str, port: int
+    ) -> None:
+        """`address` and `port` are the client's, as the socket reports them."""
         self._broker = listener.broker
         self._listener_name = listener.name
         self._connection_id = connection_id
-        self._routes = listener.routes(connection_id)
+        self._routes = listener.routes(connection_id, port)
         self._client_host = f"/{address}"
         self._opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None

@@ -37,7 +37,7 @@ class _Server(Protocol):
 class KafkaListener:
     """All listeners of one broker. Lives on one event loop. Call `bind`, then `serve`, then `stop`."""
 
-    def __init__(self, config: KafkaConfig, routes: Callable[[int], Routes] = plain_routes) -> None:
+    def __init__(self, config: KafkaConfig, routes: Callable[[int, int], Routes] = plain_routes) -> None:
         """:raises KafkaConfigurationError: the certificates of a listener cannot be used."""
         self.limits: Final = ConnectionLimits(config)
         self.unauthenticated: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)

@@ -33,4 +33,4 @@ class ListenerContext:
     name: str  # clients are told the addresses that brokers have under this name
     principal_rules: tuple[PrincipalRule, ...] = DEFAULT_RULES
     sasl: SaslContext | None = None
-    routes: Callable[[int], Routes] = plain_routes  # called with the id of each new connection
+    routes: Callable[[int, int], Routes] = plain_routes  # called for each connection: its id, the client's port

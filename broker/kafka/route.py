@@ -110,7 +110,7 @@ class Routes:
         return handle(route, frame)
 
 
-def plain_routes(connection_id: int) -> Routes:
+def plain_routes(connection_id: int, client_port: int) -> Routes:
     """The handlers as they are."""
     return Routes()
 

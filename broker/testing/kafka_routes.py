@@ -24,9 +24,10 @@ from .kafka_message_call import MessageCall
 class RoutesWithFaults(Routes):
     """One for each connection."""
 
-    __slots__ = ("_agent", "_connection_id", "_library", "_stream")
+    __slots__ = ("_agent", "_client_port", "_connection_id", "_library", "_stream")
 
-    def __init__(self, agent: Agent, connection_id: int) -> None:
+    def __init__(self, agent: Agent, connection_id: int, client_port: int) -> None:
+        self._client_port = client_port
         self._agent = agent
         self._connection_id = connection_id
         self._stream = agent.stream()
@@ -70,6 +71,7 @@ class RoutesWithFaults(Routes):
             api=class_name(route.api.name, ""),
             version=route.version,
             client=client_id,
+            client_port=self._client_port,
             library=self._library,
             user=None if context is None or context.client.principal == ANONYMOUS else context.client.user,
             **call.fields(),

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from ...proto.testing.fault_rule import Action, FaultRule, Selector
 from ..control.rule_check import check_selector
+from .bad_record import VALUES, BadValue
+from .program import AsyncProgram, Program
 
-Added = TypeVar("Added")
+Added = TypeVar("Added", covariant=True)
+
+
+class _Add(Protocol[Added]):
+    def __call__(self, rule: FaultRule, program: Program | None = None) -> Added: ...
 
 
 class FaultTarget(Generic[Added]):
@@ -17,7 +22,7 @@ class FaultTarget(Generic[Added]):
     They raise ValueError for a fault that could never fire, or that Kafka never shows.
     """
 
-    def __init__(self, selector: Selector, add: Callable[[FaultRule], Added]) -> None:
+    def __init__(self, selector: Selector, add: _Add[Added]) -> None:
         __tracebackhide__ = True
         check_selector(selector)
         self._selector = selector
@@ -66,6 +71,52 @@ class FaultTarget(Generic[Added]):
     def hold(self, *, after_work: bool = False) -> Added:
         """A breakpoint: keeps the request, or with `after_work` its response, until `release()` or `drop()`."""
         return self._aim(Action(kind="hold", after_work=after_work))
+
+    def kill(
+        self, program: Program | AsyncProgram | None = None, *, after_work: bool = False, seconds: float | None = None
+    ) -> Added:
+        """Kills a program of `klamm.run`, by default the sender, and loses the request or its response.
+
+        With `seconds`, the program runs on for this long while the request is held. It is restarted as after a crash.
+        """
+        __tracebackhide__ = True
+        if not isinstance(program, Program | AsyncProgram | None):
+            raise TypeError(f"kill takes what klamm.run has returned, not {program!r}")
+        rule = FaultRule(self._selector, Action(kind="kill", after_work=after_work, seconds=seconds))
+        return self._add(rule, program.program if isinstance(program, AsyncProgram) else program)
+
+    def evict(self) -> Added:
+        """Removes the client from its group just before the work. A request without a group stands for all groups."""
+        return self._aim(Action(kind="evict"))
+
+    def rebalance(self) -> Added:
+        """Begins a rebalance just before the work. A request without a group stands for all groups."""
+        return self._aim(Action(kind="rebalance"))
+
+    def move_coordinator(self) -> Added:
+        """Gives the group to another broker just before the work."""
+        return self._aim(Action(kind="move_coordinator"))
+
+    def move_leader(self) -> Added:
+        """Gives the partition to another leader just before the work."""
+        return self._aim(Action(kind="move_leader"))
+
+    def kill_broker(self, *, after_work: bool = False) -> Added:
+        """Kills the broker that has the request, and starts it again."""
+        return self._aim(Action(kind="kill_broker", after_work=after_work))
+
+    def lose_broker(self) -> Added:
+        """Like `kill_broker`, but first the broker works for a moment without the others. What it acknowledges without
+        them, for acks=1, is lost.
+        """
+        return self._aim(Action(kind="lose_broker"))
+
+    def bad_record(self, kind: BadValue = "malformed") -> Added:
+        """Writes a bad record ahead of those of a Produce request. For seeded records, see `Kit.bad_record`."""
+        __tracebackhide__ = True
+        if self._selector.api != "Produce" or kind not in VALUES:
+            raise ValueError(f'bad_record needs on("Produce") and one of {", ".join(VALUES)}')
+        return self._aim(Action(kind="bad_record", record=kind))
 
     def _aim(self, action: Action) -> Added:
         __tracebackhide__ = True

@@ -4,32 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from ...proto.testing.fault_rule import Action, FaultRule, Selector
 from ..control.fault import Fault
-from .waiting import Twin, Waits, awaitable
-
-if TYPE_CHECKING:
-    from ..local import LocalCluster
+from .interruption import Interruption
+from .kit_client import KitClient
+from .program import Program
+from .programs import Programs
+from .waiting import Twin, awaitable
 
 
 class Faults:
     """Knows the faults that were added since the last `forget`."""
 
-    def __init__(self, cluster: LocalCluster, waits: Waits) -> None:
-        self._cluster = cluster
-        self._waits = waits
+    def __init__(self, client: KitClient, programs: Programs) -> None:
+        self._client, self._programs = client, programs
+        self._cluster = client.cluster
         self._added: list[Fault] = []
+        self.are_all_optional = False
+        """Until `forget`. The explorer's faults may take the requests that those of the test are aimed at."""
 
-    def add(self, rule: FaultRule) -> Fault:
+    def add(self, rule: FaultRule, program: Program | None = None) -> Fault:
         """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
         __tracebackhide__ = True
         control, broker = self._cluster.control, rule.selector.broker
         ids = [each.node_id for each in self._cluster.layout.brokers]
         if broker is not None and broker not in ids:
             raise ValueError(f"there is no broker {broker!r}; the brokers are {', '.join(map(str, ids))}")
-        fault = Fault(control, control.add(rule).id, rule, self._waits)
+        fault_id = control.add(rule).id
+        if rule.action.interrupts:
+            fault: Fault = Interruption(self._client, self._programs, fault_id, rule, program)
+        else:
+            fault = Fault(control, fault_id, rule, self._client.waits)
         self._added.append(fault)
         return fault
 
@@ -37,19 +44,31 @@ class Faults:
         return [each for each in self._added if not each.is_optional and not each.hits]
 
     def complaints(self) -> list[str]:
-        """A line for each fault that never fired."""
-        return [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+        """A line for each fault that never fired, or could not be carried out."""
+        if self.are_all_optional:
+            return []
+        unfired = [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+        return unfired + [each.problem for each in self._interruptions() if each.problem and not each.is_optional]
 
     def end(self) -> None:
         """Removes all faults of the cluster. Those that never fired are still known."""
         if self._cluster.layout.is_testing:
             self._cluster.control.clear()
+        self.end_interruptions()
+
+    def end_interruptions(self) -> None:
+        """Ends the threads of the faults that have one."""
+        for each in self._interruptions():
+            each.remove()
 
     def forget(self) -> None:
         """Forgets the faults, and the requests seen."""
-        self._added = []
+        self._added, self.are_all_optional = [], False
         if self._cluster.layout.is_testing:
             self._cluster.control.forget_requests()
+
+    def _interruptions(self) -> list[Interruption]:
+        return [each for each in self._added if isinstance(each, Interruption)]
 
 
 def slow_broker(broker: int, seconds: float) -> FaultRule:

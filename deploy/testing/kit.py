@@ -5,6 +5,7 @@ This is a facade. Each ability lives in a module of its own and has a few lines 
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar, Unpack
@@ -17,6 +18,8 @@ from ..local import LocalCluster
 from ..machine.security_files import APP
 from ..machine.settings import as_texts
 from ..machine.waiting import Condition
+from .assertions import Assertions
+from .bad_record import BadRecord, BadRecordKind
 from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
 from .cluster_rules import first_rules
 from .environment import Addresses, login_variables, variables_for
@@ -26,6 +29,8 @@ from .group import AsyncGroup, Group
 from .healing import await_health, restore_leaders, revive_nodes
 from .kit_client import KitClient
 from .moved_time import AsyncMovedTime, MovedTime
+from .program import AsyncProgram, Command, Program
+from .programs import Programs
 from .topic import AsyncTopic, Topic, ensure_topic
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, wait_for
 
@@ -35,7 +40,7 @@ TEST_SETTINGS: Final[Mapping[str, object]] = {"transaction.state.log.num.partiti
 """They make tests quick, and change nothing that a client relies on."""
 
 
-class Kit:
+class Kit(Assertions):
     """A cluster for tests. Without pytest, write `with Kit() as klamm:`."""
 
     def __init__(
@@ -68,7 +73,8 @@ class Kit:
         self.aio = AsyncKit(self)
         """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
         self._client = KitClient(self.cluster)
-        self._faults = Faults(self.cluster, self._client.waits)
+        self._programs = Programs(self._client, self.time, self.environment)
+        self._faults = Faults(self._client, self._programs)
         self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
         self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
         self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
@@ -82,10 +88,10 @@ class Kit:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """:raises AssertionError: a fault never fired"""
+        """:raises AssertionError: a fault never fired, or a program has crashed for good"""
         __tracebackhide__ = True
         try:
-            if error is None and (complaints := self._faults.complaints()):
+            if error is None and (complaints := [*self._programs.problems(), *self._faults.complaints()]):
                 raise AssertionError("\n".join(complaints))
         finally:
             self.close()
@@ -101,6 +107,8 @@ class Kit:
     def close(self) -> None:
         """Closes the kit's connections, and removes the cluster if it is the kit's own."""
         try:
+            self._faults.end_interruptions()
+            self._programs.end(also_kept=True)
             self._client.close()
         finally:
             if self._owns_cluster:
@@ -147,10 +155,12 @@ class Kit:
         self._end_faults()
         if self.cluster.layout.is_testing:
             self.time.forget()
+        self._programs.end()
         clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
         restore_leaders(self._client)
         self._faults.forget()
+        self._client.bad_records.forget()
 
     def _end_faults(self) -> None:
         """After this, nothing keeps a client from closing."""
@@ -167,7 +177,13 @@ class Kit:
         """`reset` leaves alone what the cluster has now, until the returned function is called."""
         kept = wait_for(lambda: snapshot(self._client, self._baseline), "a description of the cluster")
         self._baseline.kept.append(kept)
-        return lambda: self._baseline.kept.remove(kept)
+        end_programs = self._programs.keep()
+
+        def release() -> None:
+            self._baseline.kept.remove(kept)
+            end_programs()
+
+        return release
 
     # --- topics, groups and waits --------------------------------------------------------------------------------
 
@@ -200,6 +216,35 @@ class Kit:
         __tracebackhide__ = True
         return self._client.waits.wait_until(condition, timeout_s, what)
 
+    # --- programs ------------------------------------------------------------------------------------------------
+
+    def run(
+        self,
+        command: Command,
+        *,
+        restart: bool = True,
+        env: Mapping[str, object] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+    ) -> Program:
+        """Starts a program with `environment()` and `env` added to its variables. It ends with the test.
+
+        With `restart`, it is started again when it crashes, and the explorer may kill it. A crash loop, or without
+        `restart` any crash, ends the test's waits with its last output. See docs/explorer.md.
+
+        :raises ProgramError: there is no such command or folder
+        """
+        __tracebackhide__ = True
+        return self._programs.run(command, restart=restart, env=env, cwd=cwd)
+
+    def bad_record(self, topic: str | None, kind: BadRecordKind = "malformed") -> None:
+        """Puts a bad record ahead of those that are next seeded into the topic (None: into any).
+
+        "malformed", "null", "empty" and "no_fields" (`{}`) are hidden from `records`. "duplicate" and "aborted" are
+        copies of the first record.
+        """
+        __tracebackhide__ = True
+        self._client.bad_records.waiting.append(BadRecord(topic, kind))
+
     # --- faults, and the requests seen ---------------------------------------------------------------------------
 
     def on(
@@ -222,10 +267,10 @@ class Kit:
         __tracebackhide__ = True
         return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
 
-    def add_fault(self, rule: FaultRule) -> Fault:
-        """Like `on`, for a fault that is given as a value."""
+    def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
+        """Like `on`, for a fault that is given as a value. `program` is that of `kill`."""
         __tracebackhide__ = True
-        return self._faults.add(rule)
+        return self._faults.add(rule, program)
 
     def slow_broker(self, broker: int, seconds: float) -> Fault:
         """Delays every request of clients to this broker, until the fault is removed. This causes no failover."""
@@ -261,6 +306,21 @@ class AsyncKit(Twin[Kit]):
     reset = awaitable(Kit.reset)
     requests = awaitable(Kit.requests)
     timeline = awaitable(Kit.timeline)
+    assert_exactly_once = awaitable(Kit.assert_exactly_once)
+    assert_at_least_once = awaitable(Kit.assert_at_least_once)
+    assert_in_order = awaitable(Kit.assert_in_order)
+
+    async def run(
+        self,
+        command: Command,
+        *,
+        restart: bool = True,
+        env: Mapping[str, object] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+    ) -> AsyncProgram:
+        """Like `Kit.run`."""
+        __tracebackhide__ = True
+        return AsyncProgram(self._kit.run(command, restart=restart, env=env, cwd=cwd))
 
     def on(
         self,
@@ -276,10 +336,10 @@ class AsyncKit(Twin[Kit]):
         __tracebackhide__ = True
         return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
 
-    def add_fault(self, rule: FaultRule) -> AsyncFault:
+    def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:
         """Like `Kit.add_fault`."""
         __tracebackhide__ = True
-        return AsyncFault(self._kit.add_fault(rule))
+        return AsyncFault(self._kit.add_fault(rule, program))
 
     def slow_broker(self, broker: int, seconds: float) -> AsyncFault:
         """Like `Kit.slow_broker`."""

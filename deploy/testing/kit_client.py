@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Unpack
 
 from ...client.admin import Admin
@@ -25,6 +26,7 @@ from ...proto.testing.seen_request import KIT_CLIENT_PREFIX, SeenRequest
 from ..machine.polling import monotonic, wall_time
 from ..machine.readiness import await_metadata
 from ..machine.security_files import ADMIN
+from .bad_records import BadRecords
 from .record import Record, Seed
 from .waiting import WAIT_SECONDS_MAX, NotYet, Waits, wait_for
 
@@ -55,6 +57,7 @@ class KitClient:
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster = cluster
         self.waits = Waits()
+        self.bad_records = BadRecords(partial(self.write, timeout_s=WAIT_SECONDS_MAX))
         self._admin: Admin | None = None
         self._brokers: ClusterClient | None = None
 

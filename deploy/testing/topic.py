@@ -10,6 +10,7 @@ from ...client.structs import ConfigResource, ConfigResourceType, NewTopic
 from ...proto.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
 from ..machine.settings import as_texts
+from .bad_record import HEADER as BAD_RECORD_HEADER
 from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .leaders import move_leader
 from .record import Headers, Record, Timestamp, seeds
@@ -60,7 +61,8 @@ class Topic:
             chosen = index % count if seed.key is None else partition_for_key(seed.key, count)
             wanted[index] = seed._replace(partition=chosen if seed.partition is None else seed.partition)
             self._check_partition(wanted[index].partition, count)
-        written = self._client.write(self.name, wanted, aborted=aborted, timeout_s=timeout_s) if wanted else []
+        bad = self._client.bad_records.ahead_of(self.name, wanted[0]) if wanted and not aborted else []
+        written = self._client.write(self.name, bad + wanted, aborted=aborted, timeout_s=timeout_s) if wanted else []
         return [
             Record(
                 topic=self.name,
@@ -71,7 +73,7 @@ class Topic:
                 header_list=tuple(seed.headers),
                 timestamp=place.timestamp,
             )
-            for seed, place in zip(wanted, written, strict=True)
+            for seed, place in zip(wanted, written[len(bad) :], strict=True)
         ]
 
     def records(
@@ -212,7 +214,7 @@ class TopicReader:
         records = self._records.setdefault(partition, [])
         while (position := max(self._positions.get(partition, 0), bounds.log_start_offset)) < end:
             found, self._positions[partition] = self._client.fetch(partition, position, committed=self._committed)
-            records += found
+            records += [record for record in found if BAD_RECORD_HEADER not in record.headers]
             if self._positions[partition] <= position:
                 return NotYet(f"{partition}: the leader returns nothing at offset {position} of {end}")
         return None

@@ -84,12 +84,14 @@ class Waits:
 
     def _checked(self, look: Callable[[], T]) -> Callable[[], T]:
         def checked() -> T:
+            __tracebackhide__ = True
             self._check()
             return look()
 
         return checked
 
     def _check(self) -> None:
+        __tracebackhide__ = True
         for check in tuple(self.checks):
             check()
 

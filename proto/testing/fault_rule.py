@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, fields
-from typing import Final, Literal, TypedDict
+from typing import Final, Literal, TypedDict, get_args
 
 from .api_errors import REQUEST_ERRORS
 from .seen_request import SeenRequest
 
-ActionKind = Literal["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold"]
+InterruptionKind = Literal[
+    "kill", "evict", "rebalance", "kill_broker", "lose_broker", "move_leader", "move_coordinator", "bad_record"
+]
+ActionKind = Literal[
+    "error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold", InterruptionKind
+]
 _ENDS_BY_ITSELF: Final = frozenset(
     ["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle"]
 )
@@ -82,6 +87,13 @@ class Action:
     whole_response: bool = False
     """The error is given for the response, not for its partitions."""
     seconds: float | None = None
+    record: str | None = None
+    """For `bad_record`: its kind."""
+
+    @property
+    def interrupts(self) -> bool:
+        """True if the broker holds the request while the kit kills a process, or the like."""
+        return self.kind in get_args(InterruptionKind)
 
     @property
     def holds(self) -> bool:
@@ -101,7 +113,8 @@ class Action:
 
     def as_code(self) -> str:
         """Such as `error("NOT_COORDINATOR")`."""
-        return f"{self.kind}({_arguments(self, positional=('error', 'seconds'), without='kind')})"
+        positional = ("record",) if self.interrupts else ("error", "seconds")
+        return f"{self.kind}({_arguments(self, positional=positional, without='kind')})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,8 @@ class SeenRequest:
     """None for gRPC."""
     client: str
     """The client id."""
+    client_port: int | None = None
+    """The client's port of a connection of Kafka's protocol. For gRPC, `connection` is that port."""
     library: str = ""
     """The name and version of the client's software (KIP-511), if it sent them."""
     user: str | None = None

@@ -53,7 +53,7 @@ class Serving:
 
 @asynccontextmanager
 async def serving(
-    context: BrokerContext, config: KafkaConfig = LISTEN, routes: Callable[[int], Routes] = plain_routes
+    context: BrokerContext, config: KafkaConfig = LISTEN, routes: Callable[[int, int], Routes] = plain_routes
 ) -> AsyncIterator[Serving]:
     """Listens on a free port, and stops the listener at the end.
 
