@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ....proto.testing.seen_request import SeenRequest
@@ -37,10 +38,18 @@ class Clients:
 
     def saw(self, request: SeenRequest) -> None:
         """Call this when a request ends, and for those that have not before a `report`."""
+        if request.error in _SENT_AWAY and request.group is not None and request.api not in _MEMBER_APIS:
+            self._note_sent_away(request)
         if request.group is not None and request.member_id and request.api in _MEMBER_APIS:
             _remember(self._members, (request.group, request.member_id), request)
         elif request.transactional_id is not None:
             _remember(self._producers, request.transactional_id, request)
+
+    def _note_sent_away(self, request: SeenRequest) -> None:
+        """A member may learn of its new coordinator from a request without its member id, such as OffsetFetch."""
+        for member, last in self._members.items():
+            if (member[0], last.request.connection) == (request.group, request.connection):
+                self._members[member] = last._replace(request=replace(last.request, error=request.error))
 
     def heard_s(self, member: MemberKey) -> float:
         """When this broker last answered the member, by the monotonic clock; 0 if it never has."""
@@ -67,7 +76,7 @@ class Clients:
 
 
 def state_of(last: SeenRequest, is_open: bool, held: Iterable[SeenRequest]) -> str:
-    """ "alive", "closed", "held" (or swallowed) by a fault, or "moved": it may be alive at another broker."""
+    """Returns "alive", "closed", "held" (or swallowed) by a fault, or "moved": it may be alive at another broker."""
     if not is_open:
         return "moved" if last.error in _SENT_AWAY else "closed"
     is_swallowed = last.outcome in ("request_lost", "response_lost")
