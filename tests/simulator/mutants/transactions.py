@@ -138,7 +138,7 @@ MUTANTS: Final = (
         "The coordinator serves an InitProducerId that its client has already sent again.",
         "The producer is fenced, although nobody else uses its transactional id.",
         ("T24",),
-        rewrite(Transaction, "_may_be_late", ("self._begun_over.holds_back(request.connection, now_ms)", "False")),
+        rewrite(Transaction, "_may_be_late", ("self._begun_over.holds_back(origin, now_ms)", "False")),
     ),
     _mutant(
         "epoch_not_checked_by_the_coordinator",
