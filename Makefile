@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console test-macos-like check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -130,6 +130,9 @@ mutants-quick: dev  ## the same with 25 seeds, for the bugs that are found quick
 
 contract-long: dev  ## run every Kafka client while brokers are killed, 45 times, and Kafka Connect while its worker is killed
 	KLAMM_CONTRACT_ROUNDS=15 $(BIN)/python -m pytest tests/contract/test_faults.py tests/contract/kafka_connect.py
+
+test-sdk-faults: dev  ## run the SDK with every fault of docs/clients-under-faults.md; takes five minutes, mostly for time-outs
+	ALL_FAULTS=1 $(BIN)/python -m pytest tests/integration/testing/test_sdk_under_faults.py
 
 test-upgrade: dev  ## exchange the nodes of an earlier build, BEFORE=<commit>, for this one and back, while every Kafka client works
 	BEFORE=$(or $(BEFORE),HEAD~100) $(BIN)/python -m pytest tests/contract/rolling_upgrade.py
