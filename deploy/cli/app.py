@@ -34,6 +34,7 @@ COMMANDS: Final = (
     LazyCommand("restore", "archive:restore", "Bring the content of a backup into a cluster."),
     LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
+    LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
     LazyCommand("topics", "topics:commands", "Create, list, describe, alter and delete topics."),
     LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
     LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
@@ -45,6 +46,8 @@ COMMANDS: Final = (
     LazyCommand("features", "features:commands", "Show and change the version of the metadata."),
     LazyCommand("broker", "brokers:commands", "Kill, pause, start or replace a broker."),
     LazyCommand("controller", "controllers:commands", "Kill, pause, start, add or remove a controller."),
+    LazyCommand("fault", "fault:commands", "Aim faults at requests in a test cluster."),
+    LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
     LazyCommand("certs", "certs:commands", "Create certificates for nodes and clients."),
     LazyCommand("demo", "demo:commands", "Run a demo, which starts its own cluster."),
 )

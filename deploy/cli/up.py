@@ -14,6 +14,7 @@ import typer
 
 from ...client.operations.status.health import is_majority
 from ...client.security import FILE_VARIABLE
+from ..machine import control_process
 from ..machine.client_settings import FILES, settings_path
 from ..machine.errors import DeployError, PortInUseError, check_operating_system
 from ..machine.layout import ClusterLayout, check_new_folder
@@ -41,6 +42,7 @@ class UpOptions:
     http_port: int | None
     combined: bool
     secure: bool = False
+    testing: bool = False
 
     def plan(self) -> ClusterPlan:
         """Returns the plan of a new cluster with these options."""
@@ -53,6 +55,7 @@ class UpOptions:
             first_http_port=self.http_port,
             combined=self.combined,
             secure=self.secure,
+            testing=self.testing,
         )
 
 
@@ -87,13 +90,19 @@ def up(
         bool,
         typer.Option("--secure", help="Clients need TLS and a login, and may do only what ACLs allow. For tests."),
     ] = False,
+    testing: Annotated[
+        bool,
+        typer.Option("--testing", help="Create a test cluster, for `klamm fault`, `requests` and `time`."),
+    ] = False,
     folder: Folder = FOLDER,
 ) -> None:
     """Start a cluster in the background. If this folder has a stopped one, start that again."""
     check_operating_system()
     if controllers not in (None, 1, 3, 5):
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
-    options = UpOptions(brokers, controllers, broker_port, controller_port, kafka_port, http_port, combined, secure)
+    options = UpOptions(
+        brokers, controllers, broker_port, controller_port, kafka_port, http_port, combined, secure, testing
+    )
     if not exists(folder):
         check_new_folder(folder)
         check_no_nodes(folder)
@@ -111,6 +120,8 @@ def up(
                 raise DeployError(
                     f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
                 ) from error
+        elif control_process.start(cluster.layout):
+            say("The control process had ended, and was started again. Its faults and the requests seen are gone.")
         print_nodes(cluster.status())
     if is_new_start:
         _print_addresses(cluster.layout, folder)
@@ -168,6 +179,8 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     print(f"  Prometheus:     {', '.join(layout.metrics_urls)}")
     if layout.is_secure:
         print_logins(layout, option_for(folder))
+    if layout.is_testing:
+        print("It is a test cluster: see `klamm fault`, `klamm requests` and `klamm time`.")
     say(f"Data and logs are in {shown_path(layout.folder)}.")
 
 
@@ -247,6 +260,9 @@ def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
     if options.secure and not layout.is_secure:
         message = f"the cluster in {folder} was created without logins; delete it with `klamm clean`"
         raise typer.BadParameter(message, param_hint="--secure")
+    if options.testing and not layout.is_testing:
+        message = f"the cluster in {folder} was created without it; delete it with `klamm clean`, or use --folder"
+        raise typer.BadParameter(message, param_hint="--testing")
     return cluster
 
 

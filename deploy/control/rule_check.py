@@ -9,6 +9,7 @@ from typing import Final
 from ...proto.errors import ErrorCode
 from ...proto.testing.api_errors import API_ERRORS
 from ...proto.testing.fault_rule import Action, FaultRule, Selector
+from ..machine.layout import ClusterLayout
 
 __tracebackhide__ = True  # pytest shows the line of the test, and none of these
 
@@ -55,6 +56,13 @@ def check_selector(selector: Selector) -> None:
     for name in (*_NEVER_NAMED_BY, "partition"):
         if getattr(selector, name) is not None and api in _NEVER_NAMED_BY.get(name, _NEVER_NAMED_BY["topic"]):
             raise ValueError(f"{api} requests name no {name.replace('_', ' ')}; select them by client instead")
+
+
+def check_broker(broker: int | None, layout: ClusterLayout) -> None:
+    """:raises ValueError: the cluster has no such broker"""
+    ids = [each.node_id for each in layout.brokers]
+    if broker is not None and broker not in ids:
+        raise ValueError(f"there is no broker {broker!r}; the brokers are {', '.join(map(str, ids))}")
 
 
 def _check_error(api: str | None, error: str | None) -> None:

@@ -136,6 +136,11 @@ class ControlServer:
         with self._lock:
             self._log.forget()
 
+    def ended_count(self) -> int:
+        """How many requests have ever ended: the value of `after` that makes `follow` begin now."""
+        with self._lock:
+            return self._log.count
+
     def follow(self, after: int, timeout_s: float) -> tuple[int, list[SeenRequest]]:
         """Waits for requests to end. Returns them, and the value of `after` for the next call; begin with 0."""
         with self._lock:

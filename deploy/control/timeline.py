@@ -31,7 +31,7 @@ def timeline(requests: Sequence[SeenRequest], last: int) -> str:
     """A table of the `last` things that happened. Equal requests in a row share a line. Those that only keep a client
     connected are left out, unless they failed or were hit.
     """
-    runs = [list(run) for _, run in groupby((each for each in requests if not _is_background(each)), _kind)]
+    runs = [list(run) for _, run in groupby((each for each in requests if not is_background(each)), _kind)]
     earlier, recent = runs[: max(0, len(runs) - last)], runs[max(0, len(runs) - last) :]
     hit = [run for run in earlier if run[0].fault][:EARLIER_FAULTS_MAX]
     rows = [_row(run, requests[0].began) for run in (*hit, *recent)]
@@ -45,6 +45,12 @@ def timeline(requests: Sequence[SeenRequest], last: int) -> str:
     if any(left_out.values()):
         lines.append("Not shown: " + "; ".join(f"{what}: {count}" for what, count in left_out.items() if count))
     return "\n".join(lines)
+
+
+def line_of(request: SeenRequest, start: float) -> str:
+    """One request as in the table, for when the others are not known yet. Its time is counted from `start`."""
+    seconds, broker, client, words = _row([request], start)
+    return f"{seconds:>8}  {broker}  {client:<16}  {words}"
 
 
 def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
@@ -72,7 +78,8 @@ def _listed(before: str, names: Sequence[str]) -> str:
     return before + ", ".join(common[:_NAMES_MAX]) + (", ..." if common[_NAMES_MAX:] else "") if common else ""
 
 
-def _is_background(request: SeenRequest) -> bool:
+def is_background(request: SeenRequest) -> bool:
+    """True if it only keeps a client connected."""
     if request.fault:
         return False
     if request.error:

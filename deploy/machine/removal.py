@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from . import control_process
 from .errors import ClusterStateError
 from .layout import BROKER, COMBINED, CONFIG_FILE, CONTROLLER, is_node_folder, local_network
 from .node_process import ProcessState
@@ -80,6 +81,7 @@ def _remove(folder: Path, node_folders: Iterable[Path]) -> list[str]:
             _remove_node(path)
     remove_sockets(local_network(folder))
     remove_secrets(folder)
+    (folder / control_process.LOG_FILE).unlink(missing_ok=True)
     state = state_path(folder)
     for path in (*(folder / name for name in QUORUM_FILES), state.with_suffix(".json.new"), state, folder / LOCK_FILE):
         path.unlink(missing_ok=True)

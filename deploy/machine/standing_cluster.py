@@ -4,6 +4,7 @@ folder.
     .klamm/cluster.json     ports, settings, and the process of each node (pid and start time)
     .klamm/security/...     certificates and logins of a secure cluster, see security_files.py
     .klamm/lock             locked while a klamm command changes something
+    .klamm/control.log      errors of the control process of a test cluster, see control_process.py
     .klamm/broker-1/...     see layout.py
 
 The state file is replaced atomically after each change.
@@ -24,6 +25,7 @@ from typing import Any, Final, Self
 from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.operating_system import can_run_servers, lock_file
 from ...proto.transport.node_network import TCP
+from . import control_process
 from .cluster_processes import ClusterProcesses
 from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system
 from .launcher import LAUNCHER
@@ -57,6 +59,7 @@ class ClusterPlan:
     first_http_port: int | None = None  # None: the usual ports, or other free ones
     combined: bool = False
     secure: bool = False  # clients need TLS and a login
+    testing: bool = False  # the brokers take faults from a control process
 
     @property
     def broker_ports(self) -> range:
@@ -91,6 +94,7 @@ class ClusterPlan:
             combined=self.combined,
             network=local_network(folder),
             secure=self.secure,
+            testing=self.testing,
         )
 
 
@@ -141,6 +145,7 @@ class StandingCluster:
                 combined=state.get("combined", False),
                 network=local_network(folder) if state.get("sockets", False) else TCP,  # older versions had none
                 secure=state.get("secure", False),
+                testing=state.get("testing", False),
             )
             identities = recorded_processes(state, folder)
         except FileNotFoundError as error:
@@ -201,10 +206,12 @@ class StandingCluster:
                 await_cluster(self.layout, observer, deadline=time.monotonic() + timeout_s)
         except BaseException:
             self.processes.kill_all()
+            control_process.stop(self.layout)
             raise
 
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX, on_progress: Callable[[str], None]) -> list[str]:
         """Shuts down the cluster and keeps its data. Returns the names of the nodes that had to be killed."""
+        control_process.stop(self.layout)  # first: brokers then let go of the requests that faults keep waiting
         return self.processes.stop_all(timeout_s=timeout_s, on_progress=on_progress)
 
     def status(self) -> ClusterStatus:
@@ -267,6 +274,7 @@ class StandingCluster:
             for node in {each for spec in down for each in self.layout.in_process_of(spec)}:
                 for port in node.ports:
                     reservations.callback(PortReservation(node.host, port).close)
+            control_process.start(self.layout)
             started = self.processes.spawn(specs, options)
             self.processes.await_ready(started, timeout_s=timeout_s, on_progress=on_progress)
 
@@ -291,12 +299,30 @@ class StandingCluster:
             "combined": self.layout.is_combined,
             "sockets": self.layout.network.is_closed,
             "secure": self.layout.is_secure,
+            "testing": self.layout.is_testing,
             "processes": {
                 name: {"pid": identity.pid, "start_time": identity.start_time}
                 for name, identity in self.processes.identities.items()
             },
         }
         write_whole(state_path(self.layout.folder), json.dumps(state, indent=2) + "\n")
+
+
+def load_test_cluster(folder: Path, folder_option: str = "") -> StandingCluster:
+    """`folder_option` completes the commands that errors suggest.
+
+    :raises ClusterStateError: the folder has no cluster of `klamm up --testing`
+    """
+    check_operating_system()
+    if not exists(folder):
+        raise ClusterStateError(f"there is no cluster in {folder}; start one with `klamm up --testing{folder_option}`")
+    cluster = StandingCluster.load(folder)
+    if not cluster.layout.is_testing:
+        raise ClusterStateError(
+            f"the cluster in {folder} was started without --testing, and its data cannot be used with it. Stop it with "
+            f"`klamm down{folder_option}`, and start a test cluster with `klamm up --testing --folder ANOTHER_FOLDER`"
+        )
+    return cluster
 
 
 def state_path(folder: Path) -> Path:

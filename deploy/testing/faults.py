@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Generator
 from types import TracebackType
 from typing import Any, Self
 
 from ...proto.testing.fault_rule import Action, FaultRule, Selector
 from ..control.fault import Fault
+from ..control.rule_check import check_broker
+from ..machine.errors import ClusterStateError
 from .interruption import Interruption
 from .kit_client import KitClient
 from .program import Program
@@ -28,10 +31,8 @@ class Faults:
     def add(self, rule: FaultRule, program: Program | None = None) -> Fault:
         """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
         __tracebackhide__ = True
-        control, broker = self._cluster.control, rule.selector.broker
-        ids = [each.node_id for each in self._cluster.layout.brokers]
-        if broker is not None and broker not in ids:
-            raise ValueError(f"there is no broker {broker!r}; the brokers are {', '.join(map(str, ids))}")
+        control = self._cluster.control
+        check_broker(rule.selector.broker, self._cluster.layout)
         fault_id = control.add(rule).id
         if rule.action.interrupts:
             fault: Fault = Interruption(self._client, self._programs, fault_id, rule, program)
@@ -60,6 +61,12 @@ class Faults:
         """Ends the threads of the faults that have one."""
         for each in self._interruptions():
             each.remove()
+
+    def end_own(self) -> None:
+        """Removes those that this kit has added, in a cluster that others use as well."""
+        with contextlib.suppress(ClusterStateError, ValueError):  # the cluster was stopped, and its faults are gone
+            for each in self._added:
+                each.remove()
 
     def forget(self) -> None:
         """Forgets the faults, and the requests seen."""

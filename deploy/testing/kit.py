@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar, Unpack
 
@@ -59,6 +60,7 @@ class Kit(Assertions):
         `spare=False`, no further cluster is started ahead for a next test.
         """
         self._owns_cluster = cluster is None
+        self._is_attached = False
         self.cluster = cluster or LocalCluster(
             brokers,
             controllers,
@@ -78,6 +80,21 @@ class Kit(Assertions):
         self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
         self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
         self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
+
+    @classmethod
+    def attach(cls, folder: str | Path = ".klamm") -> Self:
+        """Returns a kit for the cluster that `klamm up --testing` has started in this folder.
+
+        `close`, or the end of a `with` block, removes the faults of this kit. The cluster goes on, with its records.
+
+        :raises ClusterStateError: the folder has no test cluster, or it is not running
+        """
+        __tracebackhide__ = True
+        from ..attached_cluster import AttachedCluster
+
+        kit = cls(AttachedCluster(folder))
+        kit._is_attached = True
+        return kit
 
     def __repr__(self) -> str:
         return f"<Kit at {self.bootstrap_servers}>"
@@ -110,8 +127,10 @@ class Kit(Assertions):
             self._faults.end_interruptions()
             self._programs.end(also_kept=True)
             self._client.close()
+            if self._is_attached:
+                self._faults.end_own()
         finally:
-            if self._owns_cluster:
+            if self._owns_cluster or self._is_attached:
                 self.cluster.close()
 
     @property

@@ -24,12 +24,19 @@ _seen: set[str] = set()
 
 
 def run_klamm(
-    *arguments: str, folder: Path | None = None, answer: str = "", environment: Mapping[str, str] | None = None
+    *arguments: str,
+    folder: Path | None = None,
+    answer: str = "",
+    environment: Mapping[str, str] | None = None,
+    is_known: bool = False,
 ) -> subprocess.CompletedProcess[str]:
-    """Runs it in a folder, with `answer` as its input and a terminal of 200 columns. Returns exit code and output."""
+    """Runs it in a folder, with `answer` as its input and a terminal of 200 columns. Returns exit code and output.
+
+    With `is_known`, it does not get its own process the first time either.
+    """
     variables = {"COLUMNS": "200", **(environment or {})}
     words = " ".join(word for word in arguments[:2] if not word.startswith("-"))
-    if words not in _seen or STARTING & set(arguments):
+    if not (is_known or words in _seen) or STARTING & set(arguments):
         _seen.add(words)
         return subprocess.run(
             [str(KLAMM), *arguments],

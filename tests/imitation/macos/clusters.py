@@ -9,6 +9,7 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
+import confluent_kafka
 import psutil
 import pytest
 from harness.waiting import wait_for
@@ -20,6 +21,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import PortInUseError
 from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.transport.local_sockets import widen_local_sockets
+from klamm.testing import Kit
 
 
 @pytest.fixture(scope="module")
@@ -75,6 +77,19 @@ def test_unix_sockets_are_widened() -> None:
     with socket.socket(socket.AF_UNIX) as local:
         widen_local_sockets()
         assert local.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) > 100_000
+
+
+def test_the_kit_aims_faults_and_moves_time() -> None:
+    with Kit(brokers=1, spare=False) as klamm:
+        orders = klamm.topic("orders")
+        fault = klamm.on("Produce", client="shop").lose_response()
+        producer = confluent_kafka.Producer({"bootstrap.servers": klamm.bootstrap_servers, "client.id": "shop"})
+        producer.produce("orders", b"x" * 100_000)
+        assert producer.flush(30) == 0
+        assert fault.hits == 1 and len(orders.records()) == 2
+        assert [each.outcome for each in klamm.requests("Produce")] == ["response_lost", "answered"]
+        klamm.time.advance(days=8)
+        assert orders.records() == []
 
 
 def test_the_boot_has_an_id() -> None:

@@ -16,6 +16,7 @@ from klamm.deploy.cli import app
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import DeployError
 from klamm.proto.operating_system import can_run_servers, lock_file
+from klamm.testing import Kit
 
 SERVERS = os.environ.get("WSL_BOOTSTRAP_SERVERS", "")
 
@@ -70,7 +71,20 @@ def test_a_file_is_locked_once(tmp_path: Path) -> None:
             lock_file(second.fileno())
 
 
-@pytest.mark.parametrize("command", ["up", "down", "clean", "recover", "broker kill 1", "demo failover --plain"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "up",
+        "down",
+        "clean",
+        "recover",
+        "broker kill 1",
+        "fault list",
+        "requests",
+        "time advance 1s",
+        "demo failover --plain",
+    ],
+)
 def test_commands_for_servers_ask_for_wsl(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert klamm(*command.split()) == 1
     assert "use WSL" in capsys.readouterr().err
@@ -84,6 +98,6 @@ def test_servers_ask_for_wsl(program: str) -> None:
 
 
 def test_a_local_cluster_and_the_fixtures_ask_for_wsl(request: pytest.FixtureRequest) -> None:
-    for start in (LocalCluster, lambda: request.getfixturevalue("klamm_cluster")):
-        with pytest.raises(DeployError, match="use WSL"):
+    for start in (LocalCluster, Kit, Kit.attach, lambda: request.getfixturevalue("klamm")):
+        with pytest.raises((DeployError, pytest.fail.Exception), match="use WSL"):
             start()

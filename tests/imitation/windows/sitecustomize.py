@@ -12,6 +12,8 @@ import socket
 import sys
 import uuid  # noqa: F401
 
+import psutil  # noqa: F401
+
 sys.path.insert(0, os.path.dirname(os.path.dirname(__file__)))
 from other_platform import hide, show_platform
 

@@ -1,0 +1,93 @@
+"""The control server of a cluster that `klamm up --testing` has started, for use from another process."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import socket
+from collections.abc import Callable
+from typing import Any, Final
+
+from ...proto.testing.fault_rule import FaultRule
+from ...proto.testing.seen_request import SeenRequest
+from ..machine.control_process import command_socket
+from ..machine.errors import ClusterStateError, WaitTimeoutError
+from ..machine.layout import ClusterLayout
+from .fault import Fault
+from .remote_messages import ERRORS, decode, encode
+from .server import CALL_SECONDS_MAX, ControlServer
+
+METHODS: Final = frozenset(
+    name for name, value in vars(ControlServer).items() if callable(value) and not name.startswith("_")
+) - {"start", "close", "subscribe"}
+"""The methods that run in the control process. Their arguments and results must suit `remote_messages.py`."""
+_SECONDS_MAX: Final = 1e8
+"""A socket takes no endless time-out."""
+
+
+class RemoteControl(ControlServer):
+    """Has the methods of the server, and none of its state. Any thread may call them.
+
+    Each can also raise ClusterStateError, if the control process is not running.
+    """
+
+    def __init__(self, layout: ClusterLayout, folder_option: str = "") -> None:
+        """`folder_option` completes the commands that errors suggest."""
+        self.path = command_socket(layout)
+        self._folder_option = folder_option
+
+    def start(self) -> None:
+        """Does nothing: `klamm up` starts the process."""
+
+    def close(self) -> None:
+        """Does nothing: each call has a connection of its own."""
+
+    def subscribe(self, on_request: Callable[[SeenRequest], None]) -> Callable[[], None]:
+        """:raises ClusterStateError: always"""
+        raise ClusterStateError("the control server is in another process, which cannot call back; use follow()")
+
+    def add(self, rule: FaultRule) -> Fault:
+        return Fault(self, self._ask("add", rule), rule)
+
+    def call(
+        self,
+        command: str,
+        arguments: dict[str, Any] | None = None,
+        *,
+        broker: int | None = None,
+        timeout_s: float = CALL_SECONDS_MAX,
+    ) -> dict[int, Any]:
+        results = self._ask("call", command, arguments, broker=broker, timeout_s=timeout_s)
+        return {int(broker): result for broker, result in results.items()}  # JSON has made texts of the keys
+
+    def _ask(self, method: str, *arguments: Any, **options: Any) -> Any:
+        given = inspect.signature(getattr(type(self), method)).bind(self, *arguments, **options).arguments
+        timeout_s = min(max(0, given.get("timeout_s", 0)) + 2 * CALL_SECONDS_MAX, _SECONDS_MAX)
+        try:
+            with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as responses:
+                connection.settimeout(timeout_s)
+                connection.connect(str(self.path))
+                connection.sendall(encode(method, arguments, options))
+                line = responses.readline()
+        except TimeoutError:
+            raise WaitTimeoutError(f"the control process has not answered within {timeout_s:g} s") from None
+        except (FileNotFoundError, ConnectionError):
+            line = b""
+        if not line.endswith(b"\n"):
+            raise ClusterStateError(f"the test cluster is not running; start it with `klamm up{self._folder_option}`")
+        result, error = decode(line)
+        if error is not None:
+            raise ERRORS.get(error[0], ClusterStateError)(error[1])
+        return result
+
+
+def _forwarded(method: str) -> Callable[..., Any]:
+    @functools.wraps(getattr(ControlServer, method))
+    def forward(self: RemoteControl, *arguments: Any, **options: Any) -> Any:
+        return self._ask(method, *arguments, **options)
+
+    return forward
+
+
+for _method in METHODS - vars(RemoteControl).keys():
+    setattr(RemoteControl, _method, _forwarded(_method))

@@ -1,0 +1,50 @@
+"""What another program and the control process of `klamm up --testing` say to each other.
+
+Each connection has one call, `[method, arguments, options]`, and one response, `[result, error]`, each a line of JSON.
+Both ends come from one installation, so the format has no version.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import fields
+from typing import Any, Final
+
+from ...proto.testing.fault_rule import Action, FaultRule, Selector
+from ...proto.testing.seen_request import SeenPartition, SeenRequest
+from ..machine.errors import ClusterStateError, NodeStateError, WaitTimeoutError
+from .fault_table import FaultStatus
+
+ERRORS: Final = {kind.__name__: kind for kind in (ValueError, NodeStateError, ClusterStateError, WaitTimeoutError)}
+"""The errors that reach the caller as what they are."""
+_VALUES: Final = {
+    kind.__name__: kind for kind in (Action, FaultRule, FaultStatus, SeenPartition, SeenRequest, Selector)
+}
+_KIND: Final = "$kind"
+
+
+def encode(*message: Any) -> bytes:
+    """Returns one line. Beside what JSON has, it may contain faults and requests."""
+    return json.dumps(message, separators=(",", ":"), default=_plain).encode() + b"\n"
+
+
+def decode(line: bytes) -> Any:
+    """:raises ValueError: it is not a whole message"""
+    return json.loads(line, object_hook=_restored)
+
+
+def _plain(value: Any) -> dict[str, Any]:
+    """Leaves out defaults, which are most of a request."""
+    given = ((each.name, getattr(value, each.name), each.default) for each in fields(value))
+    return {_KIND: type(value).__name__} | {name: held for name, held, default in given if held != default}
+
+
+def _restored(plain: dict[str, Any]) -> Any:
+    if _KIND not in plain:
+        return plain
+    kind = _VALUES[plain.pop(_KIND)]
+    return kind(**{name: _frozen(value) for name, value in plain.items()})
+
+
+def _frozen(value: Any) -> Any:
+    return tuple(map(_frozen, value)) if isinstance(value, list) else value
