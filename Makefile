@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -90,6 +90,9 @@ test-versions: dev  ## run some tests with the lowest and the newest versions of
 
 test-containers: dev  ## build the container image and test it with a Docker daemon of its own; needs root and docker.io
 	$(BIN)/python tests/containers/run.py
+
+test-client-warnings: dev  ## provoke every warning about clients, and disturb correct programs of four libraries in many ways
+	ALL_CLIENT_WARNINGS=1 $(BIN)/python -m pytest tests/integration/testing/test_client_warnings.py
 
 test-console: dev  ## use the console in Chromium, which must be installed; PICTURES=docs renews the pictures of the documentation
 	$(BIN)/pip install --quiet playwright

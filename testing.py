@@ -20,6 +20,7 @@ from .deploy.testing.moved_time import AsyncMovedTime, MovedTime
 from .deploy.testing.program import AsyncProgram, Program, ProgramError
 from .deploy.testing.record import Record
 from .deploy.testing.topic import AsyncTopic, Topic
+from .proto.client_warnings.catalog import ClientWarning, WarningKind
 from .proto.testing.fault_rule import Action, FaultRule, Selector
 from .proto.testing.seen_request import SeenPartition, SeenRequest
 
@@ -31,6 +32,7 @@ __all__ = [
     "AsyncMovedTime",
     "AsyncProgram",
     "AsyncTopic",
+    "ClientWarning",
     "DeliveryError",
     "Fault",
     "FaultRule",
@@ -46,6 +48,7 @@ __all__ = [
     "Selector",
     "Topic",
     "WaitTimeoutError",
+    "WarningKind",
     "async_wait_until",
     "wait_until",
 ]

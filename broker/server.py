@@ -594,6 +594,10 @@ class BrokerServer:
             fetch_sessions=fetch_sessions(config.fetch_sessions_max),
             login_counts=self._logins.counts,
         )
+        if self._agent is not None:
+            from .testing.client_evidence import ClientEvidence
+
+            ClientEvidence(self._agent, self._kafka_context, self._is_connected)
         self._metrics = BrokerMetrics(
             lifecycle=self._lifecycle,
             partitions=self._replica_manager.partitions,

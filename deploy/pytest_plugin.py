@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from .testing import warning_report
 from .testing.environment import LOGIN_VARIABLE, Addresses, variables_for
 from .testing.kit_pool import KitPool
 from .testing.options import ClusterOptions, parse_settings, parse_topics, parse_variables
@@ -60,6 +61,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("klamm_env", "variables that get the cluster's address before anything is imported", "linelist")
     parser.addini("klamm_topics", 'topics that each test finds empty, such as "orders partitions=3"', "linelist")
     parser.addini("klamm_settings", 'settings of the cluster, such as "num.partitions=3"', "linelist")
+    warning_report.add_options(parser, group)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -73,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "klamm(brokers=3, controllers=1, settings={}, secure=False, isolated=False): the fixture's cluster"
     )
+    warning_report.configure(config)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -241,10 +244,22 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     if _CLUSTERS not in item.stash:
         return
     kit = item.stash.get(KIT, None)
-    if kit is not None and report.when == "call" and report.passed and (reasons := _reasons_to_fail(item, kit)):
-        report.outcome, report.longrepr = "failed", "\n".join(reasons)
+    if kit is not None and report.when == "call":
+        warned = warning_report.check(item, kit, report)
+        if not report.passed:
+            report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
+        elif reasons := [*_reasons_to_fail(item, kit), *warned]:
+            report.outcome, report.longrepr = "failed", "\n".join(reasons)
     if report.failed and report.when != "teardown":
         report.sections += [(title, text) for title, text in _sections(item, kit) if text]
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Shows the warnings about clients of all tests."""
+    if lines := list(warning_report.summary(each for kind in terminalreporter.stats.values() for each in kind)):
+        terminalreporter.section("Klamm's warnings about clients", yellow=True)
+        for line in lines:
+            terminalreporter.line(line)
 
 
 def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.image import MetadataImage
 from ...proto.client_warnings.catalog import RECORD_ERRORS, WarningKind
-from ...proto.client_warnings.libraries import KIT_CLIENT_PREFIX, Library, recognize, without_serial_number
+from ...proto.client_warnings.libraries import KIT_CLIENT_PREFIX, divides_batches, recognize, without_serial_number
 from ...proto.client_warnings.typos import meant_topic
 from ...proto.command_pb2 import CreatableTopic, CreatedTopic
 from ...proto.errors import ErrorCode
@@ -31,8 +31,6 @@ _BROKERS_MIN: Final = 3
 _NEW_NAMES_MAX: Final = 2
 _COMPARED_TOPICS_MAX: Final = 2000
 """Together they bound the time of one search for typing errors to a few milliseconds."""
-_SPLITTING: Final = (Library.JAVA, Library.SDK)
-"""These libraries divide a batch that is too large, and send its parts."""
 _VIEWERS: Final = frozenset({"klamm-console", "klamm-consume"})
 """They show what is in a log, and process nothing."""
 
@@ -64,7 +62,7 @@ class ClientWatch:
         """Needs to be called only for batches with an error."""
         if outcome.error not in RECORD_ERRORS:
             return
-        if not (outcome.is_divisible and recognize(self._library, self._client_id) in _SPLITTING):
+        if not (outcome.is_divisible and divides_batches(recognize(self._library, self._client_id))):
             self._warn(WarningKind.REFUSED_RECORDS, topic=topic[:NAME_LENGTH_MAX], error=outcome.error.name)
 
     def wrote_without_all_acks(self, topic: str, acks: int) -> None:

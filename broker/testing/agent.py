@@ -39,6 +39,8 @@ class Agent:
         """What the control server can call, by name. The text of an exception goes to the caller."""
         self.exchanges: dict[str, Exchange[Any]] = {}
         """The requests that have not ended, by id."""
+        self.annotate: Callable[[SeenRequest], SeenRequest] = lambda request: request
+        """Adds what the broker knows to a request whose work is done."""
         self._channel = Channel(control_socket, broker_id, self._receive, self._lose_server)
         self.send: Callable[..., None] = self._channel.send
         self._faults: dict[int, ActiveFault] = {}
@@ -79,6 +81,10 @@ class Agent:
 
     def new_request_id(self) -> str:
         return f"{self._id_prefix}{next(self._numbers)}"
+
+    def owns(self, request_id: str) -> bool:
+        """True if this process has served the request."""
+        return request_id.startswith(self._id_prefix)
 
     def faults_for(self, request: SeenRequest) -> list[ActiveFault]:
         """The faults that have hits left and match the request."""

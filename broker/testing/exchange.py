@@ -45,6 +45,7 @@ class AgentPort(Protocol):
     exchanges: dict[str, Exchange[Any]]
     send: Callable[..., None]
     on_request_ended: Callable[[SeenRequest], None]
+    annotate: Callable[[SeenRequest], SeenRequest]
 
     def new_request_id(self) -> str: ...
 
@@ -141,7 +142,7 @@ class Exchange(Generic[Response]):
             refusal = await self._before_work(fault)
         try:
             response = await self._do_work(refusal)
-            self.request = self._call.describe(self.request, response)
+            self.request = self._agent.annotate(self._call.describe(self.request, response))
         finally:
             if refusal is not None:
                 self._reach(refusal)

@@ -18,7 +18,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID
 from ...proto.testing.api_errors import API_ERRORS
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
-from .seen_parts import error_name, fetched_count, first_error
+from .seen_parts import error_name, first_error, with_fetched
 
 Selects = Callable[[str | None, int | None], bool]
 """Takes a topic and a partition."""
@@ -113,6 +113,7 @@ def request_fields(api: GrpcApi, request: Any) -> dict[str, Any]:
     return {
         "group": group,
         "member_id": getattr(_first(request, "members") or member, "member_id", None) or None,
+        "group_instance_id": getattr(member, "group_instance_id", None) or None,
         "transactional_id": transactional_id,
         "isolation_level": getattr(request, "isolation_level", None),
         "committed": getattr(request, "commits", None),
@@ -157,9 +158,9 @@ def _partitions(api: GrpcApi, entries: Sequence[Any]) -> tuple[SeenPartition, ..
 def _with_result(api: GrpcApi, asked: SeenPartition, result: Any) -> SeenPartition:
     if result is None:
         return asked
-    asked = replace(asked, error=error_name(result.error_code))
     if api.name == "Fetch":
-        return replace(asked, records=fetched_count(result.records, asked.offset or 0))
+        return with_fetched(asked, result.error_code, result.records)
+    asked = replace(asked, error=error_name(result.error_code))
     if api.name in ("OffsetFetch", "ListOffsets"):
         return replace(asked, offset=None if result.error_code or result.offset < 0 else result.offset)
     return asked

@@ -11,7 +11,7 @@ from typing import Any, Final
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireReader
-from ...proto.records.batch import batches
+from ...proto.records.batch import Buffer
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
 from ..access.partitions import with_refused
@@ -23,7 +23,7 @@ from ..kafka.route import Deferred, Parts, Route
 from ..kafka.throttling import with_throttle_time
 from ..replication.partition_request import FetchOutcome, PartitionProduce, ProduceOutcome
 from .call import ConnectionCut, error_of
-from .seen_parts import error_name, first_error, produced, seen_batch
+from .seen_parts import error_name, first_error, produced, seen_batch, with_fetched
 
 _PRODUCED: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _FETCHED: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
@@ -187,24 +187,24 @@ class FetchCall(_BatchCall):
         error = 0
         if version >= fetch_request.SESSIONS:
             error, _ = reader.int16(), reader.int32()
-        results: dict[tuple[str, int | None], tuple[int, int]] = {}
+        results: dict[tuple[str, int | None], tuple[int, Buffer]] = {}
         for _ in range(reader.count()):
             name = self._name("", reader.uuid()) if version >= fetch_request.TOPIC_IDS else reader.string()
             for _ in range(reader.count()):
-                number, partition_error, end_offset = _read_fetched(reader, version)
-                if partition_error or end_offset:
-                    results[name, number] = partition_error, end_offset
+                number, partition_error, records = _read_fetched(reader, version)
+                if partition_error or records:
+                    results[name, number] = partition_error, records
             reader.skip_tags()
         if not results and not error:
             return request
         partitions = tuple(
-            _fetched(each, *results.get((each.topic, each.partition), (0, 0))) for each in request.partitions
+            with_fetched(each, *results.get((each.topic, each.partition), (0, b""))) for each in request.partitions
         )
         return replace(request, partitions=partitions, error=error_name(error) or first_error(partitions))
 
 
-def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, int]:
-    """The number of a partition, its error, and the offset after its records or else 0."""
+def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, Buffer]:
+    """The number of a partition, its error, and its records."""
     number, error, _, _ = reader.unpack(_FETCHED)
     if version >= 5:
         reader.int64()  # the log start offset
@@ -215,13 +215,7 @@ def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, int]:
         reader.int32()
     records = reader.view(max(0, reader.length()))
     reader.skip_tags()
-    return number, error, max((header.next_offset for _, header in batches(records)), default=0)
-
-
-def _fetched(asked: SeenPartition, error: int, end_offset: int) -> SeenPartition:
-    return replace(
-        asked, error=error_name(error), records=max(0, end_offset - (asked.offset or 0)) if end_offset else 0
-    )
+    return number, error, records
 
 
 def _response_of(result: Parts | Deferred | None) -> Awaitable[Parts | None]:

@@ -34,6 +34,8 @@ _LISTED: Final = {
 _FIELDS: Final = {
     "group_id": "group",
     "member_id": "member_id",
+    "group_instance_id": "group_instance_id",
+    "instance_id": "group_instance_id",
     "transactional_id": "transactional_id",
     "v3_and_below_transactional_id": "transactional_id",
     "isolation_level": "isolation_level",

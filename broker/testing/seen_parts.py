@@ -1,17 +1,26 @@
-"""What both listeners record of batches and errors. Pure."""
+"""What both listeners record of batches and errors."""
 
 from __future__ import annotations
 
+import time
+import zlib
 from collections.abc import Sequence
 from dataclasses import replace
+from hashlib import blake2b
+from itertools import islice
 from typing import Final
 
-from ...proto.errors import ErrorCode
-from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, Buffer, batches, parse_header
+from ...proto.errors import ErrorCode, KafkaError
+from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, Buffer, RecordBatchHeader, batches, parse_header
+from ...proto.records.compression import records_of
+from ...proto.records.scan import read_varint, scan_records
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
 from ..replication.partition_request import ProduceOutcome
 
 _MAGIC_POSITION: Final = 16
+HASHED_RECORDS_MAX: Final = 64
+"""Of each batch. More would slow down tests that write much, and fill the memory of the test's process."""
+_HASHED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
@@ -20,6 +29,7 @@ def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
         return SeenPartition(topic=topic, partition=partition)
     header = parse_header(records)
     is_idempotent = header.producer_id >= 0
+    record_hashes, key_hashes = _hashes(bytes(records), header)
     return SeenPartition(
         topic=topic,
         partition=partition,
@@ -27,7 +37,32 @@ def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
         producer_id=header.producer_id if is_idempotent else None,
         sequence=header.base_sequence if is_idempotent else None,
         checksum=header.crc,
+        record_hashes=record_hashes,
+        key_hashes=key_hashes,
+        created=time.monotonic() - (time.time() - header.base_timestamp / 1000),
     )
+
+
+def _hashes(batch: bytes, header: RecordBatchHeader) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Those of the first records, and of their keys. None at all if the batch is too large or not valid."""
+    records: list[int] = []
+    keys: dict[int, None] = {}
+    try:
+        data = records_of(batch, header, _HASHED_BYTES_MAX)
+        for start, end, _, key, _ in islice(scan_records(data, header.record_count), HASHED_RECORDS_MAX):
+            _, attributes_at = read_varint(data, start)
+            timestamp_delta, offset_at = read_varint(data, attributes_at + 1)
+            _, key_at = read_varint(data, offset_at)
+            records.append(_hash(b"%d:%b" % (header.base_timestamp + timestamp_delta, data[key_at:end]), 6))
+            if key is not None:
+                keys[_hash(key, 2) << 32 | zlib.crc32(key)] = None
+    except (KafkaError, IndexError):
+        return (), ()
+    return tuple(records), tuple(keys)
+
+
+def _hash(data: bytes, size_bytes: int) -> int:
+    return int.from_bytes(blake2b(data, digest_size=size_bytes).digest())
 
 
 def produced(request: SeenRequest, outcomes: Sequence[ProduceOutcome]) -> SeenRequest:
@@ -39,9 +74,13 @@ def produced(request: SeenRequest, outcomes: Sequence[ProduceOutcome]) -> SeenRe
     return replace(request, partitions=partitions, error=first_error(partitions))
 
 
-def fetched_count(records: Buffer, fetch_offset: int) -> int:
-    """The number of offsets from `fetch_offset` to the end of these batches."""
-    return max(0, max((header.next_offset for _, header in batches(records)), default=fetch_offset) - fetch_offset)
+def with_fetched(asked: SeenPartition, error: int, records: Buffer) -> SeenPartition:
+    """A partition of a fetch request, with what the response has for it."""
+    if not records:
+        return replace(asked, error=error_name(error)) if error else asked
+    *_, (_, last) = batches(records)
+    count = max(0, last.next_offset - (asked.offset or 0))
+    return replace(asked, error=error_name(error), records=count, ends_with_marker=last.is_control)
 
 
 def error_name(number: int) -> str | None:

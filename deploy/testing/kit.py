@@ -11,6 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar, Unpack
 
+from ...proto.client_warnings.catalog import ClientWarning
 from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
 from ...proto.testing.seen_request import SeenRequest
 from ..control.fault import Fault
@@ -34,6 +35,7 @@ from .program import AsyncProgram, Command, Program
 from .programs import Programs
 from .topic import AsyncTopic, Topic, ensure_topic
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, wait_for
+from .warning_finder import WarningFinder
 
 T = TypeVar("T")
 
@@ -77,6 +79,7 @@ class Kit(Assertions):
         self._client = KitClient(self.cluster)
         self._programs = Programs(self._client, self.time, self.environment)
         self._faults = Faults(self._client, self._programs)
+        self._warnings = WarningFinder(self.cluster)
         self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
         self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
         self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
@@ -180,6 +183,7 @@ class Kit(Assertions):
         restore_leaders(self._client)
         self._faults.forget()
         self._client.bad_records.forget()
+        self._warnings.forget()
 
     def _end_faults(self) -> None:
         """After this, nothing keeps a client from closing."""
@@ -312,6 +316,10 @@ class Kit(Assertions):
         """Returns the last requests as a table, without those that only keep a client connected."""
         return timeline(self.requests(**filters), last)
 
+    def warnings(self) -> list[ClientWarning]:
+        """Returns the mistakes of clients since the test began, each with its remedy. See docs/client-warnings.md."""
+        return self._warnings.find()
+
 
 class AsyncKit(Twin[Kit]):
     """The calls of `Kit` that wait, for async code. They never block the event loop."""
@@ -325,6 +333,7 @@ class AsyncKit(Twin[Kit]):
     reset = awaitable(Kit.reset)
     requests = awaitable(Kit.requests)
     timeline = awaitable(Kit.timeline)
+    warnings = awaitable(Kit.warnings)
     assert_exactly_once = awaitable(Kit.assert_exactly_once)
     assert_at_least_once = awaitable(Kit.assert_at_least_once)
     assert_in_order = awaitable(Kit.assert_in_order)

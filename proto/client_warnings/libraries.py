@@ -75,6 +75,11 @@ def recognize(software: str, client_id: str) -> Library:
     return Library.UNKNOWN
 
 
+def divides_batches(library: Library) -> bool:
+    """True if the library divides a batch that is refused as too large, and sends its parts."""
+    return library in (Library.JAVA, Library.SDK)
+
+
 def is_default_client_id(client_id: str) -> bool:
     """True if a library has chosen the id. Clients that have nothing to do with each other may then share it."""
     return _DEFAULT_ID.fullmatch(client_id) is not None

@@ -27,6 +27,8 @@ RELEASE: Final = "release"
 FLUSH: Final = "flush"
 ADVANCES_FILE: Final = ".time-advances"
 """Brokers keep it beside the server's socket, once a test has moved time."""
+CLIENT_FINDINGS: Final = "client_findings"
+CLOSED_CONNECTIONS: Final = "closed_connections"
 
 _REQUEST_FIELDS: Final = tuple(each.name for each in fields(SeenRequest))
 _PARTITION_FIELDS: Final = tuple(each.name for each in fields(SeenPartition))
@@ -55,10 +57,14 @@ def id_prefix(broker_id: int, pid: int) -> str:
 def request_of(values: list[Any]) -> SeenRequest:
     """Restores a request from its place in a decoded message."""
     given = dict(zip(_REQUEST_FIELDS, values, strict=True))
-    given["partitions"] = tuple(
-        SeenPartition(**dict(zip(_PARTITION_FIELDS, each, strict=True))) for each in given["partitions"]
-    )
+    given["partitions"] = tuple(map(_partition_of, given["partitions"]))
     return SeenRequest(**given)
+
+
+def _partition_of(values: list[Any]) -> SeenPartition:
+    given = dict(zip(_PARTITION_FIELDS, values, strict=True))
+    given["record_hashes"], given["key_hashes"] = tuple(given["record_hashes"]), tuple(given["key_hashes"])
+    return SeenPartition(**given)
 
 
 def rule_of(values: dict[str, Any]) -> FaultRule:

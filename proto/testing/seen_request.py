@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from ..client_warnings.libraries import KIT_CLIENT_PREFIX as KIT_CLIENT_PREFIX
@@ -32,6 +32,20 @@ class SeenPartition:
     checksum: int | None = None
     """Produce: the CRC of the batch. A batch that is sent again unchanged has the same one."""
 
+    # The rest is evidence for the warnings about clients.
+    record_hashes: tuple[int, ...] = field(default=(), repr=False)
+    """Produce: a hash of each of the first records, with its timestamp. It stays the same in another batch."""
+    key_hashes: tuple[int, ...] = field(default=(), repr=False)
+    """Produce: a hash of each key of those records. Its lower 32 bits are the key's CRC-32."""
+    created: float | None = field(default=None, repr=False)
+    """Produce: the timestamp of the first record, on the clock of `SeenRequest.began`."""
+    partition_count: int | None = field(default=None, repr=False)
+    """Produce: how many partitions the topic had."""
+    ends_with_marker: bool = field(default=False, repr=False)
+    """Fetch: the last offset is the end of a transaction, and no record."""
+    log_start_offset: int | None = field(default=None, repr=False)
+    """ListOffsets: the first offset of the log."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeenRequest:
@@ -57,6 +71,7 @@ class SeenRequest:
     user: str | None = None
     group: str | None = None
     member_id: str | None = None
+    group_instance_id: str | None = None
     membership: Literal["join", "leave", "assignment"] | None = None
     """ConsumerGroupHeartbeat: the member joins or leaves, or gets new partitions. None: it only stays."""
     transactional_id: str | None = None

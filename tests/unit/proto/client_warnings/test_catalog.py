@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
-from klamm.proto.client_warnings.catalog import WarningKind, kinds_named, warning_about
+from klamm.proto.client_warnings.catalog import IN_BROKERS, WarningKind, kinds_named, warning_about
 from klamm.proto.client_warnings.typos import meant_topic
 
 
@@ -56,3 +59,10 @@ def test_a_typing_error_is_recognized(name: str) -> None:
 )
 def test_a_name_that_differs_on_purpose_is_no_typing_error(name: str, topic: str) -> None:
     assert meant_topic(name, [topic]) is None
+
+
+def test_the_page_lists_every_kind_and_says_which_every_cluster_has() -> None:
+    page = (Path(__file__).resolve().parents[4] / "docs" / "client-warnings.md").read_text(encoding="utf-8")
+    rows = dict(re.findall(r"^\| `(\w+)` \|.*\|(.*)\|$", page, re.MULTILINE))
+    assert set(rows) == set(WarningKind)
+    assert {kind for kind, where in rows.items() if where.strip()} == set(IN_BROKERS)
