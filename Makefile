@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -163,6 +163,10 @@ endif
 chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and check the results; as root, each node gets its own network; by the seed, or with SECURE=yes, clients log in over TLS
 	$(BIN)/python -P tests/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))
+
+test-kit-tasks: export PYTHONDONTWRITEBYTECODE =
+test-kit-tasks: dev  ## do each everyday task of docs/testing.md ROUNDS=20 times with each client library, and print the slowest time of each; ONLY="retention and aiokafka" selects some
+	PYTHONPATH=tests $(BIN)/python -m pytest -q -p kit_tasks.rounds tests/kit_tasks/tasks.py --rounds $(or $(ROUNDS),20) $(if $(ONLY),-k "$(ONLY)")
 
 damage: dev  ## damage the files of real brokers at random for ROUNDS=20, and check that they heal and lose nothing; SEED=7 begins with that seed
 	PYTHONPATH=tests $(BIN)/python -m damage --rounds $(or $(ROUNDS),20) $(if $(SEED),--seed $(SEED))
