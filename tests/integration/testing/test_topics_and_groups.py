@@ -8,7 +8,7 @@ import threading
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from klamm.client import Consumer, KafkaError, Producer, TopicPartition
+from klamm.client import Admin, Consumer, KafkaError, Producer, TopicPartition
 from klamm.testing import Kit, WaitTimeoutError
 
 pytestmark = pytest.mark.integration
@@ -81,6 +81,16 @@ def test_a_group_is_caught_up_when_only_markers_and_aborted_records_are_left(kla
             billing.wait_caught_up("ordres", timeout_s=0)
     assert billing.wait_stable(0) == []
     assert billing.committed() == {("orders", 0): 2}
+
+
+def test_a_group_is_caught_up_before_a_gap_of_compaction_at_the_end(klamm: Kit) -> None:
+    orders = klamm.topic("orders", settings={"cleanup.policy": "compact"})
+    kept, *_ = orders.seed(["kept", "deleted", None], key=lambda value: value == "kept")
+    with Admin() as admin:
+        admin.alter_consumer_group_offsets("billing", {TopicPartition("orders", 0): 1})
+    klamm.time.advance(days=2)
+    assert orders.records() == [kept]
+    klamm.group("billing").wait_caught_up(timeout_s=0)
 
 
 def test_a_consumer_that_reads_aborted_records_is_waited_for(klamm: Kit) -> None:
