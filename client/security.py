@@ -84,6 +84,7 @@ class Security:
         """What TLS needs, or None without TLS. :raises KafkaConfigurationError: a file cannot be used"""
         if not self.security_protocol.endswith("SSL"):
             return None
+        from ..proto.transport.real_time import wall_time
         from ..proto.transport.tls.certificates import Certificates, TlsFiles
 
         own = (self.ssl_keyfile, self.ssl_certfile) if self.ssl_keyfile else (self.ssl_certfile,)
@@ -92,7 +93,8 @@ class Security:
                 tuple(Path(path) for path in own if path),
                 (Path(self.ssl_cafile),) if self.ssl_cafile else (),
                 self.ssl_password,
-            )
+            ),
+            now_s=wall_time,  # TLS itself judges by the real clock
         )
 
 

@@ -15,6 +15,7 @@ from ...proto.broker_pb2 import LoginRequest, LoginResponse
 from ...proto.errors import ErrorCode, RequestTimedOutError, SaslAuthenticationFailedError
 from ...proto.transport.channels import error_number
 from ...proto.transport.login_metadata import LoginMessage
+from ...proto.transport.real_time import is_wall_time_faked
 from ..security import OAUTHBEARER, Security
 from .scram import ScramLogin
 
@@ -82,8 +83,9 @@ class ClientLogin:
 
     async def _ask(self, stub: Any, auth_bytes: bytes, exchange_id: str = "") -> LoginResponse:
         message = LoginMessage(self._security.sasl_mechanism or "", auth_bytes, exchange_id)
+        timeout_s = None if is_wall_time_faked() else _TIMEOUT_SECONDS  # the call that needs the login has its own
         response: LoginResponse = await stub.Login(
-            LoginRequest(), metadata=message.metadata(), timeout=_TIMEOUT_SECONDS, wait_for_ready=False
+            LoginRequest(), metadata=message.metadata(), timeout=timeout_s, wait_for_ready=False
         )
         return response
 

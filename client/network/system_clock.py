@@ -3,15 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import Final
 
-_CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "CLOCK_MONOTONIC", None))
-"""The clock behind `time.monotonic`, on macOS and elsewhere. Windows has neither name."""
-
-
-def monotonic_ns() -> int:
-    """Like `time.monotonic_ns`, but it goes on in a test that uses freezegun, so that time-outs still end."""
-    return time.monotonic_ns() if _CLOCK_ID is None else time.clock_gettime_ns(_CLOCK_ID)
+from ...proto.transport.real_time import monotonic_ns
 
 
 class SystemClock:

@@ -36,6 +36,7 @@ from ...proto.errors import (
 )
 from ...proto.transport.cancellation import end_tasks
 from ...proto.transport.channels import client_channel, error_number
+from ...proto.transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
 from .login import ClientLogin, LoggedInStub
@@ -122,8 +123,14 @@ class Channels:
 
 async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:
     """Makes a unary call. :raises KafkaError: the translated error"""
+    timeout_s = max(0.001, timeout_ms / 1000)
     try:
-        return await method(request, timeout=max(0.001, timeout_ms / 1000), wait_for_ready=False)
+        if not is_wall_time_faked():
+            return await method(request, timeout=timeout_s, wait_for_ready=False)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                return await method(request, wait_for_ready=False)
+        raise RequestTimedOutError("no response in time")
     except grpc.RpcError as error:
         raise translate(error) from None
 

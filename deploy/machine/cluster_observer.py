@@ -5,6 +5,7 @@ It never changes anything. Nodes that do not respond in time are skipped.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Final, TypeVar
@@ -27,11 +28,13 @@ from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumRespons
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.transport.channels import observer_channel
 from ...proto.transport.node_network import TCP
+from ...proto.transport.real_time import is_wall_time_faked
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 
 CALL_SECONDS: Final = 2.0
 LATEST_TIMESTAMP: Final = -1
 T = TypeVar("T")
+Request = TypeVar("Request")
 
 
 def newest(responses: Iterable[DescribeQuorumResponse]) -> DescribeQuorumResponse | None:
@@ -78,12 +81,12 @@ class ClusterObserver:
     def ask_broker(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeClusterResponse | None:
         """Returns the cluster as this broker sees it, or None if it does not respond."""
         call = BrokerStub(self._channel(spec)).DescribeCluster
-        return _response(lambda: call(DescribeClusterRequest(), timeout=timeout_s))
+        return _response(call, DescribeClusterRequest(), timeout_s)
 
     def ask_controller(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeQuorumResponse | None:
         """Returns the quorum as this controller sees it, or None if it does not respond."""
         call = ControllerStub(self._channel(spec)).DescribeQuorum
-        return _response(lambda: call(DescribeQuorumRequest(), timeout=timeout_s))
+        return _response(call, DescribeQuorumRequest(), timeout_s)
 
     def cluster(self) -> DescribeClusterResponse | None:
         """Returns the cluster as the broker with the newest metadata sees it."""
@@ -118,7 +121,7 @@ class ClusterObserver:
         request = MetadataRequest(topics=topics or (), all_topics=topics is None)
 
         def ask(spec: NodeSpec) -> MetadataResponse | None:
-            return _response(lambda: BrokerStub(self._channel(spec)).GetMetadata(request, timeout=CALL_SECONDS))
+            return _response(BrokerStub(self._channel(spec)).GetMetadata, request, CALL_SECONDS)
 
         responses = (ask(spec) for spec in self._running(self._layout.brokers))
         return max(_present(responses), key=lambda response: response.metadata_end_offset, default=None)
@@ -154,7 +157,7 @@ class ClusterObserver:
         return found
 
     def _list_offsets(self, spec: NodeSpec, request: ListOffsetsRequest) -> ListOffsetsResponse | None:
-        return _response(lambda: BrokerStub(self._channel(spec)).ListOffsets(request, timeout=CALL_SECONDS))
+        return _response(BrokerStub(self._channel(spec)).ListOffsets, request, CALL_SECONDS)
 
     def _running(self, specs: Iterable[NodeSpec]) -> list[NodeSpec]:
         return [spec for spec in specs if self._is_running(spec)]
@@ -167,9 +170,16 @@ class ClusterObserver:
         return self._channels[spec.name]
 
 
-def _response(call: Callable[[], T]) -> T | None:
+def _response(method: grpc.UnaryUnaryMultiCallable[Request, T], request: Request, timeout_s: float) -> T | None:
     try:
-        return call()
+        if not is_wall_time_faked():
+            return method(request, timeout=timeout_s)
+        call, has_ended = method.future(request), threading.Event()
+        call.add_done_callback(lambda _: has_ended.set())
+        if has_ended.wait(timeout_s):
+            return call.result()
+        call.cancel()
+        return None
     except grpc.RpcError:
         return None  # down, paused or starting: the caller asks others, or tries again
     except ValueError:

@@ -3,19 +3,18 @@
 A question to each node of a cluster costs milliseconds of processor time. Asked without a pause it would slow down the
 nodes that are starting or catching up, which is what the caller waits for. So the pause grows with the question's cost.
 
-The clocks here go on while a test has stopped those of the module `time` with freezegun or time-machine.
+The clock here goes on while a test has stopped time (`real_time.py`).
 """
 
 from __future__ import annotations
 
-import sys
 import threading
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
-from ...client.network.system_clock import monotonic_ns
+from ...proto.transport.real_time import monotonic_ns
 
 PAUSE_SECONDS_MIN: Final = 0.01
 PAUSE_SECONDS_MAX: Final = 0.1
@@ -34,14 +33,6 @@ class WaitCancelled(BaseException):
 def monotonic() -> float:
     """The seconds of `time.monotonic`."""
     return monotonic_ns() / 1e9
-
-
-def wall_time() -> float:
-    """The seconds since 1970, as the nodes see them."""
-    time_machine = sys.modules.get("time_machine")
-    if time_machine is not None and time_machine.escape_hatch.is_travelling():
-        return float(time_machine.escape_hatch.time.time())
-    return time.clock_gettime(time.CLOCK_REALTIME) if hasattr(time, "clock_gettime") else time.time()
 
 
 def poll(condition: Callable[[], T], *, deadline: float) -> T:

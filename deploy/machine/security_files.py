@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ...proto.transport.real_time import wall_time
 from .errors import ClusterStateError
-from .polling import wall_time
 from .quorum_formation import is_formed
 
 ADMIN: Final = "admin"

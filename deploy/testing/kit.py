@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Any, Final, Self, TypeVar, Unpack
 
 from ...proto.client_warnings.catalog import ClientWarning
+from ...proto.errors import KafkaError
 from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
 from ...proto.testing.seen_request import SeenRequest
 from ..control.fault import Fault
@@ -224,7 +225,10 @@ class Kit(Assertions):
         :raises KafkaError: the name or a setting is not valid
         """
         __tracebackhide__ = True
-        ensure_topic(self._client, name, partitions, replicas, settings)
+        try:
+            ensure_topic(self._client, name, partitions, replicas, settings)
+        except (KafkaError, ValueError) as error:  # the user's mistake: the frames below would only distract
+            raise error.with_traceback(None) from None
         return Topic(self._client, name)
 
     def group(self, name: str) -> Group:

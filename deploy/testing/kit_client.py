@@ -23,7 +23,8 @@ from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.records.batch import batches
 from ...proto.testing.fault_rule import RequestFilter
 from ...proto.testing.seen_request import KIT_CLIENT_PREFIX, SeenRequest
-from ..machine.polling import monotonic, wall_time
+from ...proto.transport.real_time import wall_time
+from ..machine.polling import monotonic
 from ..machine.readiness import await_metadata
 from ..machine.security_files import ADMIN
 from .bad_records import BadRecords

@@ -52,10 +52,17 @@ def test_a_wrecked_cluster_is_as_new(klamm: Kit) -> None:
     assert [record.offset for record in klamm.topic("orders").seed(["c"])] == [0]
 
 
+def test_the_kit_works_while_time_machine_travels(klamm: Kit) -> None:
+    with pytest.importorskip("time_machine").travel(0, tick=False):
+        klamm.topic("orders").seed(["a"])
+        klamm.time.advance(days=1)
+        assert len(klamm.topic("orders").records()) == 1
+
+
 def test_a_secure_cluster_with_settings_works_and_is_reset_while_time_is_stopped() -> None:
     freezegun = pytest.importorskip("freezegun")
     settings = {"num.partitions": 2, "min.insync.replicas": 1}
-    with freezegun.freeze_time("2040-01-01"), Kit(brokers=1, secure=True, settings=settings) as klamm:
+    with freezegun.freeze_time("2000-01-01"), Kit(brokers=1, secure=True, settings=settings) as klamm:
         assert [record.partition for record in klamm.topic("orders").seed(["a", "b"])] == [0, 1]
         assert len(klamm.topic("orders").wait_for(2)) == 2
         klamm.cluster.add_user("billing")

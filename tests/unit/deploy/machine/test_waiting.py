@@ -13,8 +13,9 @@ from unittest.mock import Mock
 
 import pytest
 from klamm.deploy.machine.errors import WaitTimeoutError
-from klamm.deploy.machine.polling import monotonic, wall_time
+from klamm.deploy.machine.polling import monotonic
 from klamm.deploy.machine.waiting import async_wait_until, wait_until
+from klamm.proto.transport.real_time import wall_time
 
 
 def in_a_task(condition: Callable[[], Any], **options: Any) -> Any:

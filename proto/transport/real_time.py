@@ -1,0 +1,40 @@
+"""Clocks that go on while a test has stopped or moved those of the module `time`, with freezegun or time-machine."""
+
+from __future__ import annotations
+
+import sys
+import time
+from types import BuiltinFunctionType
+from typing import Any, Final
+
+_CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "CLOCK_MONOTONIC", None))
+"""The clock behind `time.monotonic`, on macOS and elsewhere. Windows has neither name."""
+
+
+def monotonic_ns() -> int:
+    """Like `time.monotonic_ns`."""
+    if sys.platform == "win32" or _CLOCK_ID is None:
+        return time.monotonic_ns()
+    return time.clock_gettime_ns(_CLOCK_ID)
+
+
+def wall_time() -> float:
+    """The seconds since 1970, as other processes see them."""
+    if (escape_hatch := _time_machine()) is not None:
+        return float(escape_hatch.time.time())
+    if sys.platform == "win32":
+        return time.time()
+    return time.clock_gettime(time.CLOCK_REALTIME)
+
+
+def is_wall_time_faked() -> bool:
+    """True if a call of gRPC must not get a timeout. It adds that to `time.time()` and compares the sum with the real
+    clock, so the call would end at once or never.
+    """
+    return not isinstance(time.time, BuiltinFunctionType) or _time_machine() is not None
+
+
+def _time_machine() -> Any:
+    """time-machine's way to the real clocks, while it has replaced them."""
+    escape_hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    return escape_hatch if escape_hatch is not None and escape_hatch.is_travelling() else None
