@@ -68,6 +68,7 @@ class _PythonWriter:
 class _PythonReader:
     def __init__(self, library: str, arguments: dict[str, Any]) -> None:
         self._consumer = _module(library).KafkaConsumer("orders", **arguments)
+        self._consumer.partitions_for_topic("orders")  # spares kafka-python a second rebalance
         self.commit, self.close = self._consumer.commit, self._consumer.close
 
     def poll(self) -> list[bytes]:

@@ -11,7 +11,6 @@ from itertools import cycle
 from typing import Any
 
 import pytest
-
 from kit_tasks.libraries import LIBRARIES
 
 _IN_TURN = cycle(LIBRARIES)

@@ -12,10 +12,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from klamm.testing import Kit
-
 from kit_tasks.billing import Billing
 from kit_tasks.libraries import LIBRARIES, writer
+from klamm.testing import Kit
 
 TESTS = Path(__file__).parent.parent
 MADE_AT_IMPORT = {library: writer(library) for library in LIBRARIES}
