@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
-from dataclasses import asdict
-from typing import Annotated, Any, Final
+from collections.abc import Mapping
+from dataclasses import asdict, fields
+from typing import Annotated, Any, Final, get_args
 
 import typer
 
-from ...proto.testing.fault_rule import Action, FaultRule, Selector
+from ...proto.testing.fault_rule import Action, ActionKind, FaultRule, Selector
 from ..control.fault import Fault
 from ..control.fault_table import FaultStatus
 from ..control.remote import RemoteControl
@@ -17,6 +19,7 @@ from ..control.timeline import why_not_hit
 from ..machine.standing_cluster import load_test_cluster
 from ..machine.waiting import WAIT_SECONDS_MAX
 from ..terminal.output import Json, fail, print_json, print_table, say
+from ..testing.bad_record import VALUES
 from ..testing.fault_command import as_arguments
 from .commands import command_group
 from .control import (
@@ -37,6 +40,10 @@ from .folder import FOLDER, Folder
 commands = command_group()
 
 _ALL: Final = "all"
+_NO_PROGRAM: Final = (
+    "--kill needs a program that `klamm check` has started. Here, use --hold, and then `klamm fault wait`, kill your "
+    "program, and `klamm fault drop`"
+)
 
 FaultId = Annotated[int | None, typer.Argument(metavar="[ID]", help="The number of the fault. Default: the newest.")]
 
@@ -71,7 +78,24 @@ def add_fault(
     late: Annotated[float | None, _seconds("Action: disconnect, and do the work this much later.")] = None,
     throttle: Annotated[float | None, _seconds("Action: tell the client to slow down, as a quota does.")] = None,
     hold: Annotated[bool, _flag("--hold", "Action: keep the request until `klamm fault release` or `drop`.")] = False,
-    after_work: Annotated[bool, _flag("--after-work", "With --error, --delay or --hold: do the work first.")] = False,
+    evict: Annotated[bool, _flag("--evict", "Action: first remove the client from its group.")] = False,
+    rebalance: Annotated[bool, _flag("--rebalance", "Action: first begin a rebalance.")] = False,
+    move_leader: Annotated[bool, _flag("--move-leader", "Action: first give the partition to another broker.")] = False,
+    move_coordinator: Annotated[
+        bool, _flag("--move-coordinator", "Action: first give the group to another broker.")
+    ] = False,
+    kill_broker: Annotated[bool, _flag("--kill-broker", "Action: kill the broker, and start it again.")] = False,
+    lose_broker: Annotated[
+        bool, _flag("--lose-broker", "Action: the same, after the broker has done the work without the others.")
+    ] = False,
+    bad_record: Annotated[
+        str | None, typer.Option(metavar="|".join(VALUES), help="Action, for Produce: first write a bad record.")
+    ] = None,
+    kill: Annotated[bool, typer.Option("--kill", hidden=True)] = False,  # only `klamm check` has a program to kill
+    kill_after: Annotated[float | None, typer.Option(hidden=True)] = None,
+    after_work: Annotated[
+        bool, _flag("--after-work", "With --error, --delay, --hold or --kill-broker: do the work first.")
+    ] = False,
     whole_response: Annotated[
         bool, _flag("--whole-response", "With --error: for the response, not for its partitions.")
     ] = False,
@@ -82,20 +106,25 @@ def add_fault(
 
     For example: klamm fault add Produce --topic invoices --nth 2 --lose-response
     """
-    where = {"topic": topic, "partition": partition, "group": group, "transactional_id": transactional_id}
-    selection: dict[str, Any] = {"api": api, **where, "client": client, "user": user, "broker": broker}
-    selector = Selector(**selection, nth=nth, times=_count(times), rate=rate, seed=seed)
-    flags = {"lose_request": lose_request, "lose_response": lose_response, "no_response": no_response, "hold": hold}
-    kind, value = _one_of({"error": error, **flags, "delay": delay, "late": late, "throttle": throttle})
-    seconds = value if isinstance(value, float) else None
-    action = Action(kind=kind, error=error, seconds=seconds, after_work=after_work, whole_response=whole_response)
+    rule = _rule_of(locals())
+    if kill:
+        fail(_NO_PROGRAM, code=2)
     with control_of(folder) as control:
         check_broker(broker, load_test_cluster(folder).layout)
-        fault = control.add(FaultRule(selector, action))
+        fault_id = control.add_interruption(rule) if rule.action.interrupts else control.add(rule).id
         if as_json:
-            print_json(_as_json(control.status(fault.id)))
+            print_json(_as_json(control.status(fault_id)))
         else:
-            print(f"Added fault {fault.id}: {as_arguments(fault.rule)}")
+            print(f"Added fault {fault_id}: {as_arguments(rule)}")
+
+
+def parse_fault(text: str) -> FaultRule:
+    """Reads what follows `klamm fault add`. :raises CommandLineError: it has another form"""
+    try:
+        words = shlex.split(text.strip().removeprefix("klamm fault add"))
+    except ValueError as error:
+        raise typer.BadParameter(f"{text!r}: {error}") from None
+    return _rule_of(typer.main.get_group(commands).commands["add"].make_context("klamm fault add", words).params)
 
 
 @commands.command("list")
@@ -129,7 +158,10 @@ def wait_for_fault(
     with control_of(folder) as control:
         fault = _find(control, fault_id)
         try:
-            request = Fault(control, fault.id, fault.rule).wait(hits, timeout_s=timeout)
+            if fault.rule.action.interrupts:
+                request = control.wait_for_interruption(fault.id, hits, timeout)
+            else:
+                request = Fault(control, fault.id, fault.rule).wait(hits, timeout_s=timeout)
         except TimeoutError:
             now = control.status(fault.id)
             why = "it was removed" if now.is_removed else f"waited {timeout:g} s in vain"
@@ -138,7 +170,7 @@ def wait_for_fault(
             if as_json:
                 print_json(request_as_json(request))
             else:
-                verb = "holds" if fault.rule.action.holds else "has hit"
+                verb = "holds" if fault.rule.action.kind == "hold" else "has hit"
                 say(f"Fault {fault.id} {verb} {request.api} of client {request.client!r} at broker {request.broker}.")
 
 
@@ -178,16 +210,18 @@ def clear_faults(
 ) -> None:
     """Remove all faults, as at the end of a test.
 
-    The exit code is 3 if one never fired: the test has then not tested what it was meant to.
+    The exit code is 3 if one never fired or could not be carried out, so that the test has not tried it.
     """
     with control_of(folder) as control:
         ids = [each.id for each in control.faults()]
         control.clear()
         say(f"Removed {len(ids)} fault{'' if len(ids) == 1 else 's'}.")
         unfired = [each for each in map(control.status, ids) if not each.hits and not allow_unfired]
-        for each in unfired:
-            say(f"klamm: {_named(each)} never fired: {_progress(control, each)}", sys.stderr)
-    if unfired:
+        problems = [f"{_named(each)} never fired: {_progress(control, each)}" for each in unfired]
+        problems += control.end_interruptions()
+    for problem in problems:
+        say(f"klamm: {problem}", sys.stderr)
+    if problems:
         raise typer.Exit(CHECK_FAILED)
 
 
@@ -199,13 +233,26 @@ def _count(text: str) -> int | None:
     return int(text)
 
 
-def _one_of(actions: dict[str, object]) -> tuple[Any, object]:
-    """Returns the kind and the value of the action that was given. :raises typer.Exit: there is not exactly one"""
-    given = [(kind, value) for kind, value in actions.items() if value is not None and value is not False]
-    if len(given) != 1:
-        options = ", ".join("--" + kind.replace("_", "-") for kind in (dict(given) or actions))
-        fail(f"a fault has one action; choose one of {options}", code=2)
-    return given[0]
+def _rule_of(options: Mapping[str, Any]) -> FaultRule:
+    """The options have the names of the selector's fields, and of the kinds of actions."""
+    selection = {each.name: options[each.name] for each in fields(Selector)} | {"times": _count(options["times"])}
+    kinds = [kind for kind in get_args(ActionKind) if options[kind] is not None and options[kind] is not False]
+    if len(kinds) != 1:
+        names = ", ".join("--" + kind.replace("_", "-") for kind in kinds or get_args(ActionKind) if kind != "kill")
+        raise typer.BadParameter(f"a fault has one action; choose one of {names}")
+    [kind] = kinds
+    if kind == "bad_record" and (options["api"] != "Produce" or options[kind] not in VALUES):
+        raise typer.BadParameter(f"it needs Produce, and one of {', '.join(VALUES)}", param_hint="--bad-record")
+    seconds = options["kill_after" if kind == "kill" else kind]
+    action = Action(
+        kind=kind,
+        error=options["error"],
+        record=options["bad_record"],
+        seconds=seconds if isinstance(seconds, float) else None,
+        after_work=options["after_work"],
+        whole_response=options["whole_response"],
+    )
+    return FaultRule(Selector(**selection), action)
 
 
 def _find(control: RemoteControl, fault_id: int | None) -> FaultStatus:
@@ -221,7 +268,7 @@ def _find(control: RemoteControl, fault_id: int | None) -> FaultStatus:
 def _release(control: RemoteControl, fault_id: int | None, *, drop: bool) -> str:
     """Returns how many requests it held, in words."""
     fault = _find(control, fault_id)
-    if not fault.rule.action.holds:
+    if fault.rule.action.kind != "hold":
         raise ValueError(f"{_named(fault)} holds no requests; only one with --hold does")
     if not fault.held:
         fail(f"{_named(fault)} holds no request now; wait for one with: klamm fault wait {fault.id}", code=CHECK_FAILED)

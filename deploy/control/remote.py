@@ -60,6 +60,23 @@ class RemoteControl(ControlServer):
         results = self._ask("call", command, arguments, broker=broker, timeout_s=timeout_s)
         return {int(broker): result for broker, result in results.items()}  # JSON has made texts of the keys
 
+    # --- faults that need somebody to act, such as to kill a broker. Without a kit, the control process does ------
+
+    def add_interruption(self, rule: FaultRule) -> int:
+        """Like `add`. Returns the id."""
+        fault_id: int = self._ask("add_interruption", rule)
+        return fault_id
+
+    def wait_for_interruption(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest:
+        """Like `Fault.wait`, until the action is over. :raises ClusterStateError: it could not be carried out"""
+        request: SeenRequest = self._ask("wait_for_interruption", fault_id, hits, timeout_s)
+        return request
+
+    def end_interruptions(self) -> list[str]:
+        """Removes them when the actions that have begun are over. Returns why some could not be carried out."""
+        problems: list[str] = self._ask("end_interruptions")
+        return problems
+
     def _ask(self, method: str, *arguments: Any, **options: Any) -> Any:
         given = inspect.signature(getattr(type(self), method)).bind(self, *arguments, **options).arguments
         timeout_s = min(max(0, given.get("timeout_s", 0)) + 2 * CALL_SECONDS_MAX, _SECONDS_MAX)

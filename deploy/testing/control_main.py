@@ -12,18 +12,26 @@ import logging
 import os
 import socketserver
 import sys
+import threading
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.messages import FLUSH
+from ...proto.testing.seen_request import SeenRequest
 from ..control.fault import Fault
 from ..control.remote import METHODS
 from ..control.remote_messages import ERRORS, decode, encode
 from ..control.server import ControlServer
 from ..machine.control_process import READY, STOP, command_socket
+from ..machine.errors import WaitTimeoutError
 from ..machine.node_process import ProcessState
 from ..machine.polling import monotonic, poll
 from ..machine.standing_cluster import StandingCluster
+
+if TYPE_CHECKING:
+    from .interruption import Interruption
+    from .kit import Kit
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +44,7 @@ class _Commands(socketserver.ThreadingUnixStreamServer):
     request_queue_size = 128
     timeout = _LOOK_SECONDS
     control: ControlServer
+    interruptions: _Interruptions
 
 
 class _Call(socketserver.StreamRequestHandler):
@@ -58,10 +67,49 @@ class _Call(socketserver.StreamRequestHandler):
             return encode(None, (type(error).__name__, str(error)))
 
     def _call(self, method: str, arguments: list[Any], options: dict[str, Any]) -> Any:
+        if method in _Interruptions.METHODS:
+            return getattr(self.server.interruptions, method)(*arguments, **options)
         if method not in METHODS:
             raise ValueError(f"the control process has no method {method}; restart the cluster after an upgrade")
         result = getattr(self.server.control, method)(*arguments, **options)
         return result.id if isinstance(result, Fault) else result
+
+
+class _Interruptions:
+    """Carries out the faults that need a kit, for commands that have ended by then. See `RemoteControl`."""
+
+    METHODS: Final = ("add_interruption", "wait_for_interruption", "end_interruptions")
+
+    def __init__(self, folder: Path, control: ControlServer) -> None:
+        self._folder, self._control = folder, control
+        self._lock = threading.Lock()
+        self._kit: Kit | None = None
+        self._added: dict[int, Interruption] = {}
+
+    def add_interruption(self, rule: FaultRule) -> int:
+        from .interruption import Interruption  # imported here: it needs gRPC, and most clusters never get here
+        from .kit import Kit
+
+        with self._lock:
+            self._kit = self._kit or Kit.attach(self._folder)
+            fault = self._kit.add_fault(rule)
+            if isinstance(fault, Interruption):
+                self._added[fault.id] = fault
+        return fault.id
+
+    def wait_for_interruption(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest:
+        if (fault := self._added.get(fault_id)) is not None:
+            return fault.wait(hits, timeout_s=timeout_s)
+        if (request := self._control.wait_for_hit(fault_id, hits, timeout_s)) is None:  # another kit has added it
+            raise WaitTimeoutError(f"fault {fault_id} has not fired")
+        return request
+
+    def end_interruptions(self) -> list[str]:
+        with self._lock:
+            kit, added, self._kit, self._added = self._kit, self._added, None, {}
+        if kit is not None:
+            kit.close()
+        return [fault.problem for fault in added.values() if fault.problem]
 
 
 def main() -> int:
@@ -74,7 +122,7 @@ def main() -> int:
     control.start()  # also makes sure that only this user can enter the directory
     for_commands.unlink(missing_ok=True)
     commands = _Commands(str(for_commands), _Call)
-    commands.control = control
+    commands.control, commands.interruptions = control, _Interruptions(layout.folder, control)
     _await_brokers(cluster, control)
     own = _identity(for_commands)
     sys.stdout.buffer.write(READY)

@@ -29,7 +29,9 @@ def _selector_words(selector: Selector) -> list[str]:
 
 def _action_words(action: Action) -> list[str]:
     words = [_option(action.kind)]
-    words += [_text(value) for value in (action.error, action.seconds) if value is not None]
+    if action.kind == "kill" and action.seconds is not None:
+        words.append("--kill-after")
+    words += [_text(value) for value in (action.error, action.seconds, action.record) if value is not None]
     return words + [_option(name) for name in ("after_work", "whole_response") if getattr(action, name)]
 
 

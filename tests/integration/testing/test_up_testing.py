@@ -116,6 +116,8 @@ def test_mistakes_are_wrong_usage(folder: Path) -> None:
         "fault add Produce --hold --times many": "a number, or all",
         "fault add Produce --hold --broker 7": "there is no broker 7",
         "fault add Produce --error NOT_CONTROLLER": "never gives",
+        "fault add Produce --kill": "klamm check",
+        "fault add Fetch --bad-record null": "needs Produce",
         "fault wait 9999": "there is no fault 9999",
         "requests Produse": "did you mean 'Produce'",
         "requests Produce --forget": "takes no filter",
@@ -149,6 +151,17 @@ def test_a_fault_outlives_a_broker_whoever_starts_it_and_ends_with_its_kit(folde
         assert send(kit, "d").flush(60) == 0
         assert fault.wait().client == "shop"
     assert [each["state"] for each in json.loads(run(folder, "fault list --json"))] == ["removed"]
+
+
+def test_the_control_process_carries_out_interruptions(folder: Path, kit: Kit) -> None:
+    before = kit.cluster.pid_of(1)
+    run(folder, "fault add Produce --kill-broker")
+    producer = send(kit, "f")
+    run(folder, "fault wait")
+    assert kit.cluster.pid_of(1) not in (None, before) and producer.flush(30) == 0
+    run(folder, "fault add Produce --rebalance")
+    assert send(kit, "g").flush(30) == 0
+    assert "could not be carried out: no group has members" in run(folder, "fault clear", code=3)
 
 
 def test_a_second_up_brings_back_the_control_process(folder: Path, kit: Kit) -> None:
