@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -38,6 +39,7 @@ from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
 from .problems import damaged_replicas
 from .quorum_search import find_quorum
+from .raft.contract import RaftConfig
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
 from .raft.quorum_folder import MARKER, check_unformatted, format_new, joins_later
@@ -47,6 +49,8 @@ from .session_driver import SessionDriver
 from .state_machine import MetadataStateMachine
 
 STOP_GRACE_S: Final = 0.3
+FIRST_ELECTION_TURN_MS: Final = 50
+"""For controllers on one machine. They start together, and a test waits for their first election."""
 SPARE_SPACE_S: Final = 30
 """How often spare space that was given up is taken again."""
 FILE_CHECK_S: Final = 60
@@ -117,7 +121,7 @@ class ControllerServer:
             state_machine=self._machine,
             transport=self._transport,
             clock=clock,
-            config=config.raft,
+            config=_raft_config(config),
             on_role_change=lambda role, term: self._controller.role_changed(role, term),
             on_failure=on_failure,
             file_system=file_system or DiskFiles(self._spare),
@@ -319,6 +323,12 @@ class ControllerServer:
             QuorumNode(controller_id=each.node_id, host=each.host, port=each.port)
             for each in self._raft.voters.values()
         ]
+
+
+def _raft_config(config: ControllerConfig) -> RaftConfig:
+    if config.network.socket_dir is None:
+        return config.raft
+    return replace(config.raft, first_election_turn_ms=FIRST_ELECTION_TURN_MS)
 
 
 def _way_to_quorum(

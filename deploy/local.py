@@ -217,6 +217,7 @@ class LocalCluster:
         if self._closed:
             raise ClusterStateError("this cluster was closed; create a new one")
         takes_part_in_spares = self._own is None
+        is_new = takes_part_in_spares or not self._processes.identities
         if takes_part_in_spares:
             self._own = SPARE.take(self._arguments, timeout_s)
             self._was_spare = self._own is not None
@@ -225,7 +226,7 @@ class LocalCluster:
             observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
             self._owned.await_ready(timeout_s)
             if wait or self._lacks_settings:
-                await_cluster(self._layout, observer, deadline=monotonic() + timeout_s)
+                await_cluster(self._layout, observer, deadline=monotonic() + timeout_s, is_new=is_new)
             if self._lacks_settings:
                 self._apply_cluster_settings()
             LAUNCHER.import_ahead()

@@ -44,6 +44,9 @@ its connection, a broker is fenced unless it is back within the controllers' `br
 SEARCH_PAUSE_MS: Final = 40
 SEARCH_PAUSE_MS_MAX: Final = 400
 SEARCH_ROUNDS_FAST: Final = 25  # an election is over before that many rounds
+FIRST_SEARCH_PAUSE_MS: Final = 12
+FIRST_SEARCH_ROUNDS: Final = 20
+"""Nodes on one machine often start together, and a test waits for them. So the first search begins with more rounds."""
 RETRY_PAUSE_MS: Final = 20
 RETRY_PAUSE_MS_MAX: Final = 400
 ATTEMPT_TIMEOUT_MS: Final = 3_000
@@ -318,14 +321,15 @@ class ControllerClient:
             self._search = asyncio.create_task(self._find_active(), name="find-active-controller")
 
     async def _find_active(self) -> None:
-        rounds = 0
+        rounds = -FIRST_SEARCH_ROUNDS if self._network.socket_dir is not None and not self._epoch_seen else 0
         while True:
             found = await self._ask_all()
             if found is not None:
                 break
             rounds += 1
             slow = max(0, rounds - SEARCH_ROUNDS_FAST)
-            await asyncio.sleep(jittered(min(SEARCH_PAUSE_MS * (1 + slow), SEARCH_PAUSE_MS_MAX)) / 1000)
+            pause_ms = min(SEARCH_PAUSE_MS * (1 + slow), SEARCH_PAUSE_MS_MAX) if rounds > 0 else FIRST_SEARCH_PAUSE_MS
+            await asyncio.sleep(jittered(pause_ms) / 1000)
         current = self._active  # not None if it was only suspected
         if current is not None and current.controller_epoch >= found.controller_epoch:
             return
@@ -347,7 +351,8 @@ class ControllerClient:
         known epoch is claimed, the wait is short: that controller is probably still active, and another one may hang.
         """
         best: ActiveController | None = None
-        probes = {asyncio.create_task(self._ask(link, PROBE_TIMEOUT_MS)): link for link in list(self._links.values())}
+        links = [link for link in self._links.values() if not self._network.lacks_socket(link.address)]
+        probes = {asyncio.create_task(self._ask(link, PROBE_TIMEOUT_MS)): link for link in links}
         pending: set[asyncio.Task[DescribeQuorumResponse | None]] = set(probes)
         try:
             while pending:

@@ -142,6 +142,7 @@ class RaftConfig:
     election_timeout_ms_min: int = 1300  # without a message; more than three heartbeats
     election_timeout_ms_max: int = 2000
     lost_leader_timeout_ms_max: int = 200  # after the connection to the leader broke, as after kill -9
+    first_election_turn_ms: int | None = None  # for voters that start together: they campaign in turns this long
     campaign_timeout_ms_min: int = 100  # until a candidate that did not win tries again
     campaign_timeout_ms_max: int = 400
     leader_fallback_timeout_ms: int = 1100  # a leader without answers from a majority stops leading

@@ -113,7 +113,13 @@ class HardenedRaft(RaftMessages):
 
     def connection_made(self) -> None:
         """A peer can be reached. If there is no leader, there is no need to wait for the whole timeout."""
-        if self._SyncObj__raftLeader is None and self._SyncObj__raftState == FOLLOWER:
+        if self._SyncObj__raftLeader is not None or self._SyncObj__raftState != FOLLOWER:
+            return
+        turn_ms = self._config.first_election_turn_ms
+        if turn_ms is not None and self._SyncObj__raftCurrentTerm == 0:
+            # In the order of their ids, so that no vote is split. The first leaves its peer a moment to connect back.
+            self._campaign_within(turn_ms * (0.1 + sum(voter < self._self_id for voter in self.voters.voters)))
+        else:
             self._shorten_election_deadline(self._config.lost_leader_timeout_ms_max)
 
     def send_what_is_new(self) -> None:

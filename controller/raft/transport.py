@@ -33,6 +33,8 @@ _QUEUE_BYTES_MAX: Final = 256 * 1024 * 1024
 _RECONNECT_MS_FIRST: Final = 50
 _RECONNECT_MS_MAX: Final = 1000
 _CONNECT_TIMEOUT_S: Final = 2.0
+_SOCKET_LOOKS_MAX: Final = 200
+_SOCKET_LOOK_S: Final = 0.005
 
 
 @dataclass(slots=True)
@@ -196,6 +198,10 @@ class Peer:
 
     async def run(self, on_connection: Callable[[NodeId, bool], None]) -> None:
         """Keeps a stream open until cancelled."""
+        for _ in range(_SOCKET_LOOKS_MAX):
+            if not self._network.lacks_socket(self._address):
+                break
+            await asyncio.sleep(_SOCKET_LOOK_S)
         wait_ms = 0.0
         async with raft_channel(self._address, self._network) as channel:
             stub = RaftStub(channel)

@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 from ...proto.transport.real_time import monotonic_ns
 
+QUICK_PAUSE_SECONDS: Final = 0.004
 PAUSE_SECONDS_MIN: Final = 0.01
 PAUSE_SECONDS_MAX: Final = 0.1
 PAUSE_PER_SECOND_ASKED: Final = 4.0
@@ -35,15 +36,19 @@ def monotonic() -> float:
     return monotonic_ns() / 1e9
 
 
-def poll(condition: Callable[[], T], *, deadline: float) -> T:
-    """The first true answer, or the last false one when the deadline (by `monotonic`) has passed."""
+def poll(condition: Callable[[], T], *, deadline: float, quick_rounds: int = 0) -> T:
+    """The first true answer, or the last false one when the deadline (by `monotonic`) has passed.
+
+    The first `quick_rounds` are followed by a short pause, for an answer that is expected at any moment.
+    """
     while True:
         began = monotonic()
         response = condition()
         now = monotonic()
         if response or now >= deadline:
             return response
-        pause(pause_after(now - began))
+        pause(QUICK_PAUSE_SECONDS if quick_rounds > 0 else pause_after(now - began))
+        quick_rounds -= 1
 
 
 def pause_after(asked_s: float) -> float:

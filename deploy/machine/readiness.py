@@ -5,7 +5,7 @@ unfenced.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from .errors import WaitTimeoutError
 from .layout import ClusterLayout, NodeSpec
@@ -14,14 +14,19 @@ from .polling import poll
 if TYPE_CHECKING:
     from .cluster_observer import ClusterObserver
 
+_QUICK_ROUNDS: Final = 10
 
-def await_cluster(layout: ClusterLayout, observer: ClusterObserver, *, deadline: float) -> None:
+
+def await_cluster(layout: ClusterLayout, observer: ClusterObserver, *, deadline: float, is_new: bool = False) -> None:
     """Waits until the quorum has a leader and each broker sees all brokers unfenced.
+
+    In a cluster that `is_new`, unfenced brokers show that there is a leader, so the controllers are not asked.
 
     :raises WaitTimeoutError: this is not the case by the deadline (monotonic clock)
     """
     first = layout.controllers[0]
-    _wait(lambda: _has_leader(observer), deadline, f"the controllers to elect a leader; see {first.log_path}")
+    if not (is_new and layout.brokers):
+        _wait(lambda: _has_leader(observer), deadline, f"the controllers to elect a leader; see {first.log_path}")
     wanted = {spec.node_id for spec in layout.brokers}
     for spec in layout.brokers:
         # Clients can then use any broker as bootstrap server, and new topics are placed on all brokers.
@@ -66,5 +71,5 @@ def _unfenced(spec: NodeSpec, observer: ClusterObserver) -> set[int]:
 
 
 def _wait(condition: Callable[[], bool], deadline: float, what: str) -> None:
-    if not poll(condition, deadline=deadline):
+    if not poll(condition, deadline=deadline, quick_rounds=_QUICK_ROUNDS):
         raise WaitTimeoutError(f"timed out while waiting for {what}")

@@ -59,6 +59,13 @@ class NodeNetwork:
         assert self.socket_dir is not None
         return self.socket_dir / str(port)
 
+    def lacks_socket(self, address: str) -> bool:
+        """True if the node at host:port cannot be listening, because its socket is not there. Never for TCP.
+
+        After a connection has failed, gRPC waits 100 ms or more. Nodes that start together save that by asking first.
+        """
+        return self.socket_dir is not None and not self.socket_path(int(address.rpartition(":")[2])).exists()
+
     def prepare(self, port: int) -> int:
         """Makes sure that a node can listen in the directory, and that nobody else can.
 
