@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -143,6 +143,9 @@ test-upgrade: dev  ## exchange the nodes of an earlier build, BEFORE=<commit>, f
 bench: dev  ## measure Klamm alone, without Java, and print a table; ROWS="1 sdk" selects rows, ROUNDS=1 and SCALE=0.1 are quicker
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --systems klamm --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \
 	  --scale $(or $(SCALE),1)
+
+bench-trips: dev  ## measure what a new cluster costs a test, beside an earlier build: BEFORE=d2510bbf, ROUNDS=5
+	PYTHONPATH=tests $(BIN)/python -m benchmarks.trips $(BEFORE) --rounds $(or $(ROUNDS),5)
 
 bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/scaling.md
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)
