@@ -18,15 +18,11 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
-from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
-from .control.server import ControlServer
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
 from .machine.errors import ClusterStateError, check_operating_system
 from .machine.launcher import LAUNCHER
 from .machine.layout import CONTROLLER, ClusterLayout, NodeSpec, check_broker_config, check_new_folder
-from .machine.local_status import local_status, node_statuses
 from .machine.node_process import LOG_DIR_LOST, Command, ProcessState, node_command
 from .machine.node_warnings import log_sizes, warnings_since
 from .machine.polling import monotonic
@@ -37,8 +33,10 @@ from .machine.waiting import WAIT_SECONDS_MAX, Condition, wait_until
 from .owned_cluster import ClusterArguments, OwnedCluster
 from .spare_cluster import SPARE, can_be_spare
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # the first cluster of a program waits for whatever is imported here
+    from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
     from ..proto.broker_pb2 import PartitionDescription
+    from .control.server import ControlServer
     from .machine.cluster_observer import ClusterObserver
 
 START_SECONDS_MAX: Final = 60.0
@@ -239,6 +237,7 @@ class LocalCluster:
 
     def _apply_cluster_settings(self) -> None:
         from ..client import Admin, ConfigResource, ConfigResourceType
+        from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
 
         with Admin(**self.client_settings("klamm", ADMIN), client_id=KIT_CLIENT_PREFIX) as admin:
             admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", self._settings.cluster)])
@@ -348,10 +347,14 @@ class LocalCluster:
 
     def nodes(self) -> tuple[NodeStatus, ...]:
         """Returns the name, role, pid, address, data folder and process state of each node."""
+        from .machine.local_status import node_statuses
+
         return node_statuses(self._layout, self._processes)
 
     def describe(self) -> ClusterStatus:
         """Returns the state of nodes, quorum and brokers, and topics with problems, as far as the nodes respond."""
+        from .machine.local_status import local_status
+
         return local_status(self._layout, self._processes, self.observer)
 
     def partition(self, topic: str, partition: int = 0) -> PartitionDescription | None:

@@ -11,10 +11,9 @@ import subprocess
 import tempfile
 import uuid
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..proto.transport.node_network import TCP
-from .control.server import ControlServer
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.errors import ClusterStateError
@@ -34,6 +33,9 @@ from .machine.node_sockets import remove_sockets
 from .machine.ports import PortReservation
 from .machine.quorum_formation import load_or_draw_quorum_id
 from .machine.settings import SortedSettings
+
+if TYPE_CHECKING:
+    from .control.server import ControlServer
 
 
 class ClusterArguments(NamedTuple):
@@ -63,7 +65,7 @@ class OwnedCluster:
         http = process_count(brokers=arguments.brokers, controllers=arguments.controllers, combined=arguments.combined)
         self._reservations = [PortReservation(arguments.host) for _ in range(nodes + http)]
         self.layout = _lay_out(arguments, self._token, [reservation.port for reservation in self._reservations])
-        self.control = ControlServer(self.layout.control_socket) if arguments.testing else None
+        self._control: ControlServer | None = None
         self.processes = ClusterProcesses(
             self.layout,
             command=arguments.command,
@@ -74,6 +76,15 @@ class OwnedCluster:
         self._use_of_launcher = contextlib.ExitStack()
         self._reaper: subprocess.Popen[bytes] | None = None
         self._orders: list[NodeOrder] = []
+
+    @property
+    def control(self) -> ControlServer | None:
+        """None unless it is a test cluster."""
+        if self._control is None and self.arguments.testing:
+            from .control.server import ControlServer  # imported here, while the launcher starts
+
+            self._control = ControlServer(self.layout.control_socket)
+        return self._control
 
     def order(self) -> None:
         """Begins to start all nodes that are down, and does not wait."""
@@ -121,8 +132,8 @@ class OwnedCluster:
         for order in self._orders:
             order.abandon()
         self.processes.kill_all()
-        if self.control is not None:
-            self.control.close()
+        if self._control is not None:
+            self._control.close()
         self._use_of_launcher.close()
         for reservation in self._reservations:
             reservation.close()

@@ -12,10 +12,12 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
+from ...cluster.process.deferred_import import importable_later
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
@@ -23,17 +25,9 @@ from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import Submit
-from .classic.join import check_join
-from .classic_lookup import group_of_member, group_to_join
+from .ask_each import ask_each
 from .commit_topics import CommitTopics
-from .committed_offsets import OffsetsOfGroup
-from .consumer.succession import IsConnected
-from .consumer_lookup import group_for_heartbeat
-from .group import Group
 from .group_config import GroupConfig
-from .group_factory import GroupFactory
-from .group_listing import ask_each, describe_consumer_group, describe_group, list_shard
-from .group_loaders import GROUP_LOADERS, NewGroupLoader
 from .group_request import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResult,
@@ -54,19 +48,24 @@ from .group_request import (
     SyncResult,
     TransactionOffsetCommitRequest,
 )
-from .modern.topics_view import ImageTopics
-from .offset_removal import OffsetRemoval
-from .offsets import ShardOffsets
 from .offsets_topic import offsets_topic_config
-from .shard import GroupContext, GroupShard
-from .transaction_offsets import TransactionOffsets
+
+if TYPE_CHECKING:
+    from . import serving
+    from .committed_offsets import OffsetsOfGroup
+    from .consumer.succession import IsConnected
+    from .group import Group
+    from .group_loaders import NewGroupLoader
+    from .shard import GroupContext, GroupShard
+else:
+    serving = importable_later(f"{__package__}.serving")
 
 logger = logging.getLogger(__name__)
 
 _PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 
 
-class GroupCoordinator(Coordinator[GroupShard]):
+class GroupCoordinator(Coordinator["GroupShard"]):
     """Serves all requests about groups and their offsets. Call `start` before the first metadata."""
 
     def __init__(
@@ -79,8 +78,9 @@ class GroupCoordinator(Coordinator[GroupShard]):
         clock: Clock,
         on_fatal: Callable[[Exception], None],
         is_connected: IsConnected,
-        loaders: Sequence[NewGroupLoader] = GROUP_LOADERS,
+        loaders: Sequence[NewGroupLoader] | None = None,
     ) -> None:
+        """Without `loaders`, it has those of `GROUP_LOADERS`."""
         super().__init__(
             broker_id=broker_id,
             topic=offsets_topic_config(config),
@@ -92,15 +92,26 @@ class GroupCoordinator(Coordinator[GroupShard]):
         )
         self._config = config
         self._commit_topics = CommitTopics(clock, lambda: self._image, submit)
-        self._context = GroupContext(
-            clock=clock,
+        self._clock = clock
+        self._is_connected = is_connected
+        self._loaders = loaders
+        self._expiry_due = asyncio.Event()
+        self._has_context = False
+
+    @cached_property
+    def _context(self) -> GroupContext:
+        """Made for the first shard."""
+        config, self._has_context = self._config, True
+        return serving.GroupContext(
+            clock=self._clock,
             timer=self._timer,
             guard=self._guard,
             append_timeout_ms=config.offsets_commit_timeout_ms,
             read_bytes=config.offsets_load_buffer_size,
             config=config,
-            factory=GroupFactory(config, clock, ImageTopics(self._image), is_connected),
-            loaders=loaders,
+            factory=serving.GroupFactory(config, self._clock, serving.ImageTopics(self._image), self._is_connected),
+            loaders=serving.GROUP_LOADERS if self._loaders is None else self._loaders,
+            expiry_due=self._expiry_due,
         )
 
     async def start(self) -> None:
@@ -108,23 +119,24 @@ class GroupCoordinator(Coordinator[GroupShard]):
         self._run_in_background(self._expire(), "offsets-expiry")
 
     async def _expire(self) -> None:
-        due = self._context.expiry_due
+        due = self._expiry_due
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._config.offsets_retention_check_interval_ms / 1000):
                     await due.wait()
             due.clear()
             for shard in tuple(self._shards.values()):
-                await OffsetRemoval(shard).expire()
+                await serving.OffsetRemoval(shard).expire()
                 await asyncio.sleep(0)  # `expire` itself lets others run only if it takes long
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> GroupShard:
-        return GroupShard(log, topic_id, self._context)
+        return serving.GroupShard(log, topic_id, self._context)
 
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         """Shards whose log is suspended are told, too: it may come back in the same epoch, and nobody would tell the
         groups then."""
-        self._context.factory.topics = ImageTopics(new)
+        if self._has_context:
+            self._context.factory.topics = serving.ImageTopics(new)
         deleted = {topic.name for topic in old.topics.values() if topic.topic_id not in new.topic_names}
         self._commit_topics.deleted(deleted)
         for shard in self._active_shards():
@@ -146,13 +158,13 @@ class GroupCoordinator(Coordinator[GroupShard]):
         def refuse(error: ErrorCode) -> JoinResult:
             return JoinResult(error, member_id=request.member_id)
 
-        error = check_join(request, self._config)
+        error = serving.check_join(request, self._config)
         if error is not ErrorCode.NONE:
             return refuse(error)
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return refuse(shard)
-        found = group_to_join(shard, request)
+        found = serving.group_to_join(shard, request)
         if isinstance(found, ErrorCode):
             return refuse(found)
         entry, group = found
@@ -166,7 +178,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
             # Consumers give up on COORDINATOR_LOAD_IN_PROGRESS here. The rebalance is lost anyway, as in Kafka.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
-        found = group_of_member(shard, request.group_id)
+        found = serving.group_of_member(shard, request.group_id)
         if found is None:
             return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
         entry, group = found
@@ -179,7 +191,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         if isinstance(shard, ErrorCode):
             # While a group is loaded its members count as alive, as in Kafka: they need not know.
             return ErrorCode.NONE if shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else shard
-        found = group_of_member(shard, request.group_id)
+        found = serving.group_of_member(shard, request.group_id)
         if found is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
         entry, group = found
@@ -192,7 +204,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             return LeaveResult(shard)
-        found = group_of_member(shard, request.group_id)
+        found = serving.group_of_member(shard, request.group_id)
         if found is None:
             unknown = tuple((member, ErrorCode.UNKNOWN_MEMBER_ID) for member in request.members)
             return LeaveResult(ErrorCode.NONE, unknown)
@@ -208,7 +220,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
-        found = group_for_heartbeat(shard, request)
+        found = serving.group_for_heartbeat(shard, request)
         if isinstance(found, ConsumerGroupHeartbeatResult):
             return found
         entry, group, before = found
@@ -223,7 +235,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
 
     async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
         """The empty group id is allowed, as ever."""
-        return await self._commit(request, self._shard, lambda shard, left: ShardOffsets(shard).commit(left))
+        return await self._commit(request, self._shard, lambda shard, left: serving.ShardOffsets(shard).commit(left))
 
     async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         """The offsets count once the producer's transaction is committed."""
@@ -233,7 +245,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         return await self._commit(
             offsets,
             self._shard_of_group,
-            lambda shard, left: TransactionOffsets(shard).commit(replace(request, offsets=left)),
+            lambda shard, left: serving.TransactionOffsets(shard).commit(replace(request, offsets=left)),
         )
 
     async def _commit(
@@ -283,7 +295,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
         shard = None if self._down else self._shards.get(partition)
         if shard is None or shard.check() is not ErrorCode.NONE or leader_epoch not in (None, shard.log.leader_epoch):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return await TransactionOffsets(shard).end(marker, transaction_version)
+        return await serving.TransactionOffsets(shard).end(marker, transaction_version)
 
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """The answer is true at the moment of the request: a deposed coordinator might show older offsets than those
@@ -293,7 +305,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
             return OffsetFetchResult(shard)
         if not await shard.log.still_leads() or self._shard(request.group_id) is not shard:
             return OffsetFetchResult(ErrorCode.NOT_COORDINATOR)
-        return await ShardOffsets(shard).fetch(request)
+        return await serving.ShardOffsets(shard).fetch(request)
 
     async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteResult:
         shard = self._shard_of_group(group_id)
@@ -301,7 +313,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
             return OffsetDeleteResult(shard)
         unknown = [self._commit_topics.unknown(*each) for each in partitions]
         known = [TopicPartition(*each) for each, error in zip(partitions, unknown, strict=True) if not error]
-        result = await OffsetRemoval(shard).delete(group_id, known)
+        result = await serving.OffsetRemoval(shard).delete(group_id, known)
         if result.error is not ErrorCode.NONE:
             return result
         errors = iter(result.errors)
@@ -335,7 +347,9 @@ class GroupCoordinator(Coordinator[GroupShard]):
         wanted_states = {state.lower() for state in states}
         wanted_types = {kind.lower() for kind in types}
         shards = dict(self._shards)
-        results = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
+        results = await ask_each(
+            tuple(shards.values()), lambda shard: serving.list_shard(shard, wanted_states, wanted_types)
+        )
         groups: list[ListedGroup] = []
         for number, (error, listed) in zip(shards, results, strict=True):
             if error not in (ErrorCode.NONE, ErrorCode.NOT_COORDINATOR):
@@ -350,7 +364,7 @@ class GroupCoordinator(Coordinator[GroupShard]):
             shard = self._shard(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedGroup(group_id, shard)
-            return await describe_group(shard, group_id)
+            return await serving.describe_group(shard, group_id)
 
         return await ask_each(group_ids, describe)
 
@@ -359,13 +373,13 @@ class GroupCoordinator(Coordinator[GroupShard]):
             shard = self._shard_of_group(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedConsumerGroup(group_id, shard)
-            return await describe_consumer_group(shard, group_id)
+            return await serving.describe_consumer_group(shard, group_id)
 
         return await ask_each(group_ids, describe)
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
         async def delete(group_id: str) -> ErrorCode:
             shard = self._shard(group_id)
-            return shard if isinstance(shard, ErrorCode) else await OffsetRemoval(shard).delete_group(group_id)
+            return shard if isinstance(shard, ErrorCode) else await serving.OffsetRemoval(shard).delete_group(group_id)
 
         return await ask_each(group_ids, delete)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
-from typing import Final, TypeVar
+from collections.abc import Collection
+from typing import Final
 
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
@@ -13,36 +13,8 @@ from .consumer_lookup import why_no_consumer_group
 from .group_request import DescribedConsumerGroup, DescribedGroup, ListedGroup
 from .shard import GroupShard
 
-A = TypeVar("A")
-B = TypeVar("B")
-
 _SLICE: Final = 500
 """Groups that are listed before other tasks may run."""
-_ASKED_AT_ONCE: Final = 100
-"""Groups that are described before other tasks may run: descriptions are long."""
-_SLICE_CHARACTERS: Final = 32 * 1024
-"""The same limit for the total length of their ids: hashing a long one takes milliseconds."""
-
-
-async def ask_each(asked: Iterable[A], ask: Callable[[A], Awaitable[B]]) -> list[B]:
-    """Calls `ask` for each, a limited number at a time, as a request may name very many. The answers keep the order."""
-    results: list[B] = []
-    for some in _slices(asked):
-        results += await asyncio.gather(*map(ask, some))
-    return results
-
-
-def _slices(asked: Iterable[A]) -> Iterator[list[A]]:
-    some: list[A] = []
-    characters = 0
-    for one in asked:
-        some.append(one)
-        characters += len(str(one))
-        if len(some) == _ASKED_AT_ONCE or characters >= _SLICE_CHARACTERS:
-            yield some
-            some, characters = [], 0
-    if some:
-        yield some
 
 
 async def list_shard(

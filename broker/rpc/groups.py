@@ -23,7 +23,7 @@ from ...proto.identifiers import (
     ProducerId,
     optional_topic_id,
 )
-from ..groups.group_listing import ask_each
+from ..groups.ask_each import ask_each
 from ..groups.group_request import (
     GroupType,
     HeartbeatRequest,

@@ -5,12 +5,14 @@ The kit asks all brokers. Each returns None unless it coordinates the group, and
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ...proto.errors import ErrorCode
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import LeaveRequest, LeavingMember
-from ..groups.shard import GroupShard
+
+if TYPE_CHECKING:
+    from ..groups.shard import GroupShard
 
 
 class GroupCommands:

@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from ...proto.testing.seen_request import KIT_CLIENT_PREFIX
 from .client_settings import LOGIN_MECHANISMS, Login, client_settings
 from .errors import ClusterStateError
 from .polling import monotonic
@@ -92,6 +91,7 @@ class ClusterUsers:
             raise ClusterStateError("this cluster has no users and no rights; create it with secure=True")
         if self._admin is None:
             from ...client.admin import Admin  # imports grpc
+            from ...proto.testing.seen_request import KIT_CLIENT_PREFIX
 
             self._admin = Admin(**self.settings("klamm", ADMIN, MECHANISMS[0]), client_id=KIT_CLIENT_PREFIX)
         return self._admin

@@ -3,19 +3,21 @@
 `dataclasses` writes the source code of `__init__`, `__eq__` and the others, and compiles it, whenever a module is
 imported. For the modules of a node that is a quarter of the time of all imports. So the launcher gives `dataclasses` an
 `exec` that looks the source code up first. The methods are the same, and if a version of Python makes them in another
-way, this has no effect.
+way, this has no effect. `collections` makes the `__new__` of named tuples likewise, with `eval`.
 
 The file is in `__pycache__`, and is trusted as far as the bytecode beside it.
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import dataclasses
 import importlib.util
 import marshal
 import os
 import sys
+from functools import partial
 from typing import Any, Final
 
 PATH: Final = importlib.util.cache_from_source(__file__).removesuffix(".pyc") + ".methods"
@@ -32,8 +34,9 @@ class DataclassCache:
         self._saved = len(self._codes)
 
     def install(self) -> None:
-        """From now on, the dataclasses that this process defines use the cache."""
-        vars(dataclasses)["exec"] = self.execute
+        """From now on, the dataclasses and named tuples that this process defines use the cache."""
+        vars(dataclasses)["exec"] = partial(self._run, "exec")
+        vars(collections)["eval"] = partial(self._run, "eval")
 
     def save(self) -> None:
         """Writes the file if there is something new. Several processes may do so at once."""
@@ -49,11 +52,10 @@ class DataclassCache:
             with contextlib.suppress(OSError):
                 os.unlink(written)
 
-    def execute(self, source: str, *namespaces: Any) -> None:
-        """Does what `exec` does."""
+    def _run(self, mode: str, source: str, *namespaces: Any) -> Any:
         if source not in self._codes:
-            self._codes[source] = marshal.dumps(compile(source, "<string>", "exec", dont_inherit=True))
-        exec(marshal.loads(self._codes[source]), *namespaces)
+            self._codes[source] = marshal.dumps(compile(source, "<string>", mode, dont_inherit=True))
+        return eval(marshal.loads(self._codes[source]), *namespaces)
 
 
 def _read(path: str) -> dict[str, bytes]:

@@ -22,12 +22,15 @@ import contextlib
 import gc
 import importlib
 import os
+import pkgutil
 import select
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from types import SimpleNamespace
 from typing import Final
 
+from ...cluster.process.deferred_import import defer_imports, import_deferred
 from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
 from .dataclass_cache import DataclassCache
@@ -41,8 +44,22 @@ SERVERS: Final = {
     "klamm.deploy.node": "klamm.deploy.node.combined",
 }
 """The programs of nodes, and what each of them imports when it has read its configuration."""
+OF_ALL_NODES: Final = (
+    "encodings.idna",  # Python imports it when it looks up the first host
+    "grpc._utilities",  # gRPC imports it for the first service
+    "klamm.cluster.image",
+    "klamm.cluster.process.file_system",
+    "klamm.cluster.process.node_main",
+    "klamm.cluster.process.standard_services",
+    "klamm.cluster.topic_config",
+    "klamm.proto.controller_pb2_grpc",
+    "klamm.proto.transport.channels",
+)
+"""Most of what both brokers and controllers import."""
 AT_FIRST_USE: Final = ("klamm.proto.records.codec", "grpc._channel", "encodings.ascii", "encodings.utf_16_be")
 """What a broker imports when it serves its first clients, besides the routes of their requests."""
+_CONTROLLER: Final = "klamm.controller"
+_OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
 
@@ -58,6 +75,7 @@ class Launcher:
         self._nodes: dict[int, tuple[int, int]] = {}  # pid and status pipe, by pidfd
         self._cache = DataclassCache()
         self._cache.install()
+        self._programs: set[str] = set()  # of all orders so far
         self._steps_ahead: Iterator[object] | None = None
 
     def run(self) -> LaunchOrder | None:
@@ -77,7 +95,7 @@ class Launcher:
                 if received is None:
                     return None
                 if received == IMPORT_AHEAD:
-                    self._steps_ahead = import_ahead()
+                    self._steps_ahead = import_ahead(self._programs)
                     self._poll.unregister(self._owner)  # the next nodes should have all of it
                     continue
                 order, (stdout, stderr, status_fd) = received
@@ -102,7 +120,7 @@ class Launcher:
         try:
             if not self._can_fork:
                 raise RuntimeError("this system does not let a process change its arguments")
-            import_program(order.command[PROGRAM_AT])
+            self._import_for(order)
             threads = len(os.listdir("/proc/self/task"))
             if threads != 1:
                 raise RuntimeError(f"the launcher has {threads} threads")
@@ -124,6 +142,17 @@ class Launcher:
         self._poll.register(pidfd, select.POLLIN)
         return False
 
+    def _import_for(self, order: LaunchOrder) -> None:
+        """The first controller imports its own modules, on another core, while the launcher goes on to the brokers."""
+        program = order.command[PROGRAM_AT]
+        if program == _CONTROLLER and program not in self._programs:
+            import_shared()
+        else:
+            import_program(program)
+        if "--testing" in order.command and _OF_TEST_CLUSTERS not in sys.modules:
+            _import_package(_OF_TEST_CLUSTERS)
+        self._programs.add(program)
+
     def _collect(self, pidfd: int) -> None:
         pid, status_fd = self._nodes.pop(pidfd)
         self._poll.unregister(pidfd)
@@ -137,9 +166,12 @@ def main() -> int:
     """Runs the launcher, and in each forked process its node; returns the exit code."""
     gc.disable()  # imports leave little garbage, and looking for it takes a tenth of their time
     can_fork = show_arguments(sys.orig_argv, os.environ)  # tried before the imports, which would be in vain
+    defer_imports()
     order = Launcher(socket.socket(fileno=int(sys.argv[1])), can_fork=can_fork).run()
     if order is None:
         return 0
+    import_program(order.command[PROGRAM_AT])
+    gc.freeze()
     gc.enable()
     program = importlib.import_module(f"{order.command[PROGRAM_AT]}.__main__")
     sys.orig_argv = list(order.command)
@@ -148,23 +180,47 @@ def main() -> int:
     return code
 
 
-def import_program(name: str) -> None:
-    """Imports what a node imports until it is ready."""
+def import_shared() -> None:
+    """Imports what all kinds of nodes need."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as node_main.py does before it imports gRPC
     with contextlib.suppress(ImportError):
         importlib.import_module("uvloop")
-    importlib.import_module("encodings.idna")  # Python imports it when it looks up the first host
-    importlib.import_module(f"{name}.__main__")
-    if name in SERVERS:
+    _import_crc32c()
+    for name in OF_ALL_NODES:
+        importlib.import_module(name)
+
+
+def _import_crc32c() -> None:
+    """To learn its own version, the package imports a parser for e-mail and more, in a twentieth of a node's start."""
+    if "importlib.metadata" not in sys.modules:
+        sys.modules["importlib.metadata"] = SimpleNamespace(version=lambda _: "")  # type: ignore[assignment]
+        try:
+            with contextlib.suppress(ImportError, AttributeError):  # another version needs more, and gets it later
+                importlib.import_module("crc32c")
+        finally:
+            del sys.modules["importlib.metadata"]
+
+
+def _import_package(name: str) -> None:
+    for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
+        importlib.import_module(module.name)
+
+
+def import_program(name: str) -> None:
+    """Imports what a node imports until it is ready."""
+    if name in SERVERS and SERVERS[name] not in sys.modules:
+        import_shared()
         importlib.import_module(SERVERS[name])
-        importlib.import_module("grpc._utilities")  # gRPC imports it for the first service
+    importlib.import_module(f"{name}.__main__")
 
 
-def import_ahead() -> Iterator[object]:
-    """Imports what a broker would import for its first clients, a few milliseconds of it in each step."""
+def import_ahead(programs: Collection[str]) -> Iterator[object]:
+    """Imports what nodes of these programs would import later, a few milliseconds of it in each step."""
+    yield from map(import_program, programs)
     if SERVERS["klamm.broker"] in sys.modules:
         from ...broker.kafka.route import usual_routes
 
+        yield from import_deferred()
         yield from map(importlib.import_module, AT_FIRST_USE)
         yield from usual_routes()
 

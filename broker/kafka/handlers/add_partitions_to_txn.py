@@ -17,7 +17,7 @@ from typing import Any, Final
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import ProducerEpoch, ProducerId
-from ...groups.group_listing import ask_each
+from ...groups.ask_each import ask_each
 from ...transactions.requests import AddPartitionsRequest, TransactionPartition
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
-from ...groups.group_listing import ask_each
+from ...groups.ask_each import ask_each
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 from .shared.crashes import wait_for_failure_detection

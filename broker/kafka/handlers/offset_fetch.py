@@ -30,7 +30,7 @@ from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicId
 from ....proto.kafka_types import NO_TAGS, ReconnectError, WireWriter
-from ...groups.group_listing import ask_each
+from ...groups.ask_each import ask_each
 from ...groups.group_request import CommittedOffset, OffsetFetchRequest, OffsetFetchResult
 from ..client_library import ClientLibrary
 from ..context import RequestContext

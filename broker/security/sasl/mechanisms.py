@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from ....cluster.security.scram_credential import ScramMechanism
 from .config import OAUTHBEARER, PLAIN, OAuthConfig
 from .credentials import Credentials
 from .exchange import Exchange
-from .key_set import KeySet
-from .oauth_bearer import OAuthBearerExchange
 from .plain import PasswordChecker, PlainExchange
 from .scram import ScramExchange
 
@@ -23,14 +23,23 @@ class Mechanisms:
         oauth = oauth or OAuthConfig()
         self._credentials = credentials
         self._checker = checker
-        self._rules = oauth.rules
-        self._keys = None if oauth.key_set_url is None else KeySet(oauth.key_set_url, oauth.refresh_ms / 1000)
+        self._begin_oauth = _prepare_oauth(oauth)
 
     def begin(self, name: str) -> Exchange:
         """A new exchange by one of `MECHANISMS`. OAUTHBEARER needs its settings."""
         if name == OAUTHBEARER:
-            assert self._keys is not None
-            return OAuthBearerExchange(self._keys, self._rules)
+            assert self._begin_oauth is not None
+            return self._begin_oauth()
         if name == PLAIN:
             return PlainExchange(self._credentials, self._checker)
         return ScramExchange(self._credentials, _SCRAM[name])
+
+
+def _prepare_oauth(oauth: OAuthConfig) -> Callable[[], Exchange] | None:
+    if oauth.key_set_url is None:
+        return None
+    # Imported here, when the listener starts: they bring a client for HTTP, which other brokers do not need.
+    from .key_set import KeySet
+    from .oauth_bearer import OAuthBearerExchange
+
+    return partial(OAuthBearerExchange, KeySet(oauth.key_set_url, oauth.refresh_ms / 1000), oauth.rules)

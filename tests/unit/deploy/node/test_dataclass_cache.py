@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import importlib.util
 import sys
@@ -16,6 +17,7 @@ from klamm.deploy.node.dataclass_cache import DataclassCache
 @pytest.fixture(autouse=True)
 def _restored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dataclasses, "exec", exec, raising=False)
+    monkeypatch.setattr(collections, "eval", eval, raising=False)
     monkeypatch.setattr(sys, "dont_write_bytecode", False)
 
 
@@ -28,6 +30,7 @@ def _define_and_check(path: Path, default: int) -> None:
     assert repr(point(1)) == f"Point(x=1, y={default})"
     with pytest.raises(dataclasses.FrozenInstanceError):
         point(1).x = 2
+    assert collections.namedtuple("Pair", "x y", defaults=[default])(1) == (1, default)
     cache.save()
 
 

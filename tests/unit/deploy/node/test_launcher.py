@@ -29,7 +29,7 @@ import gc, importlib, os, random
 from klamm.deploy.node.launcher import import_ahead, import_program, SERVERS
 for program in SERVERS:
     import_program(program)
-assert list(import_ahead())
+assert list(import_ahead(SERVERS))
 print(len(os.listdir("/proc/self/task")), *(
     one for one in gc.get_objects() if type(one) is random.Random and one is not random._inst
 ))
