@@ -96,7 +96,10 @@ OF_KLAMM: Final = (
         "not await self._until_registered(broker_id, broker_epoch)",
     ),
     Hole(
-        "test_an_outsider_reaches_no_controller", "deploy/local.py", "TCP if over_tcp else local_network(folder)", "TCP"
+        "test_an_outsider_reaches_no_controller",
+        "deploy/owned_cluster.py",
+        "TCP if arguments.over_tcp else local_network(folder)",
+        "TCP",
     ),
     Hole(
         "test_a_broker_speaks_in_its_own_name_only",
