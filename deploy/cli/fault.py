@@ -235,7 +235,8 @@ def _count(text: str) -> int | None:
 
 def _rule_of(options: Mapping[str, Any]) -> FaultRule:
     """The options have the names of the selector's fields, and of the kinds of actions."""
-    selection = {each.name: options[each.name] for each in fields(Selector)} | {"times": _count(options["times"])}
+    selection = {each.name: options[each.name] for each in fields(Selector)}
+    selection["times"] = _count(options["times"])
     kinds = [kind for kind in get_args(ActionKind) if options[kind] is not None and options[kind] is not False]
     if len(kinds) != 1:
         names = ", ".join("--" + kind.replace("_", "-") for kind in kinds or get_args(ActionKind) if kind != "kill")

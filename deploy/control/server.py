@@ -15,6 +15,7 @@ from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
 from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
 from ...proto.testing.seen_request import SeenRequest
 from ..machine.errors import NodeStateError
+from ..machine.polling import monotonic
 from .broker_link import BrokerLink, Reply
 from .broker_links import BrokerLinks
 from .fault import Fault
@@ -34,6 +35,7 @@ class ControlServer:
         self.path = path
         self._faults = FaultTable()
         self._log = RequestLog()
+        self._forgotten_at = 0.0
         self._subscribers: list[Callable[[SeenRequest], None]] = []
         self._links = BrokerLinks(path, self._receive, self._lose, self._is_urgent)
         self._lock = self._links.lock
@@ -135,6 +137,11 @@ class ControlServer:
         self.call(FLUSH)
         with self._lock:
             self._log.forget()
+            self._forgotten_at = monotonic()
+
+    def forgotten_at(self) -> float:
+        """When `forget_requests` was last called, on the clock of the requests; 0 if never."""
+        return self._forgotten_at
 
     def ended_count(self) -> int:
         """How many requests have ever ended: the value of `after` that makes `follow` begin now."""

@@ -184,7 +184,6 @@ class Kit(Assertions):
         restore_leaders(self._client)
         self._faults.forget()
         self._client.bad_records.forget()
-        self._warnings.forget()
 
     def _end_faults(self) -> None:
         """After this, nothing keeps a client from closing."""

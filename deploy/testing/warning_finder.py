@@ -27,19 +27,14 @@ class WarningFinder:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
-        self._since = 0.0
         self._signals = _watch_signals()
-
-    def forget(self) -> None:
-        """What brokers have found until now no longer counts. The requests are forgotten by the control server."""
-        self._since = monotonic()
 
     def find(self) -> list[ClientWarning]:
         control = self._cluster.control
         requests = control.requests()
         findings = [
             BrokerFinding(WarningKind(kind), client, library, facts)
-            for _, of_broker in sorted(control.call(CLIENT_FINDINGS, {"since": self._since}).items())
+            for _, of_broker in sorted(control.call(CLIENT_FINDINGS, {"since": control.forgotten_at()}).items())
             for kind, client, library, facts in of_broker
         ]
         # Most tests get no warning even if all connections had ended, and then nobody need look at them.

@@ -76,13 +76,16 @@ def test_a_lost_response_doubles_a_record_that_moved_time_deletes(folder: Path, 
     assert [each["outcome"] for each in seen(folder, "Produce --topic orders")] == ["response_lost", "answered"]
     assert [each["outcome"] for each in seen(folder, "--last 1")] == ["answered"]
     assert "response lost <== lose_response()" in run(folder, "requests")
+    assert "Warning duplicate_records: Client 'shop'" in run(folder, "requests --client shop")
+    assert json.loads(run(folder, "requests --warnings --json", code=3))["kind"] == "duplicate_records"
+    assert "no warnings" in run(folder, "requests --warnings --allow duplicate_records")
     [fault] = json.loads(run(folder, "fault list --json"))
     assert (fault["state"], fault["hits"]) == ("done", 1)
     assert "Removed 1 fault." in run(folder, "fault clear")
     run(folder, "time advance 8d")
     assert kit.topic("orders").records() == []
     run(folder, "requests --forget")
-    assert seen(folder, "Produce") == []
+    assert seen(folder, "Produce") == [] and "no warnings" in run(folder, "requests --warnings")
 
 
 def test_a_held_request_is_dropped_and_its_retry_released(folder: Path, kit: Kit) -> None:
