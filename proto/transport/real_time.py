@@ -13,9 +13,10 @@ _CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "
 
 def monotonic_ns() -> int:
     """Like `time.monotonic_ns`."""
-    if sys.platform == "win32" or _CLOCK_ID is None:
-        return time.monotonic_ns()
-    return time.clock_gettime_ns(_CLOCK_ID)
+    clock = time.monotonic_ns  # any other stand-in, such as the simulator's, is meant to be used
+    if sys.platform != "win32" and _CLOCK_ID is not None and getattr(clock, "__module__", "") == "freezegun.api":
+        return time.clock_gettime_ns(_CLOCK_ID)
+    return clock()
 
 
 def wall_time() -> float:

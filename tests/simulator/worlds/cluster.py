@@ -478,6 +478,8 @@ def _chance_and_time(loop: SimulatedLoop, seed: int) -> Iterator[None]:
         patches.enter_context(patch.object(os, "urandom", chance.randbytes))
         patches.enter_context(patch.object(os, "getpid", lambda: _PID))  # keeps the length of a file the same
         patches.enter_context(patch("klamm.client.network.transport._first_pid", None))  # of real channels
+        for caller in ("transport", "login"):  # simulated calls have deadlines on the simulated clock
+            patches.enter_context(patch(f"klamm.client.network.{caller}.is_wall_time_faked", lambda: False))
         patches.enter_context(patch.object(global_random, "_urandom", chance.randbytes))
         for module in _RANDOM_MODULES:
             patches.enter_context(patch(f"{module}.Random", seeded))
