@@ -22,7 +22,7 @@ def commit_beyond_fetched(history: History) -> Iterator[ClientWarning]:
             if fetch.error != "OFFSET_OUT_OF_RANGE":
                 fetched[key] = max(fetched.get(key, 0), fetch.end)
     told: set[tuple[Place, int]] = set()
-    for part in history.parts("OffsetFetch", "ListOffsets", *_COMMITS):
+    for part in history.parts("OffsetFetch", "ListOffsets", "Fetch", *_COMMITS):
         if part.request.api not in _COMMITS:
             told.add((part.place, part.offset))
         elif part.succeeded and (part.place, part.offset) not in told:
@@ -64,9 +64,13 @@ def _short_commits(commits: Sequence[Part], fetches: Sequence[Part]) -> int | No
         return None
     if not is_each_record:
         return sum(offset + 1 in ends for offset in offsets if offset > start)
+    if len(offsets) == 1:
+        return int(offsets[0] > start + 1)
+    if offsets[0] > start:
+        return None  # its first commit was right
     first = commits[0]
     is_first_record = first.offset == start and first.began > fetches[0].began and len(first.request.partitions) == 1
-    return 2 if is_first_record and len(offsets) > 2 else 1
+    return 2 if is_first_record and len(offsets) > 2 else 0
 
 
 def commit_per_record(history: History) -> Iterator[ClientWarning]:

@@ -19,6 +19,8 @@ from ....proto.testing.seen_request import SeenRequest
 from .history import History, Part, Place
 
 _TIMESTAMP_STEP: Final = 0.001
+_COMMITS_MAX: Final = 50
+"""Looked at for each batch that is never acknowledged."""
 _DOUBTS_MAX: Final = 50
 """Of one program. Each takes a pass over its requests."""
 
@@ -81,9 +83,10 @@ class _Program:
         inputs = {(each.group, seen.topic) for each in self.commits for seen in each.partitions}
         doubts = 0
         for batch in self.batches:
-            first, last = bisect_left(times, _queued(batch)), bisect_left(times, self._acknowledged_at(batch))
-            # The first commit after the batch left may be for older records; the next ones, too, if it never arrived.
-            last = min(last, bisect_right(times, batch.began) + _DOUBTS_MAX)
+            # Of the commits while it waited in the producer, only the last can have left no input.
+            after = bisect_right(times, batch.began)
+            first = max(after - 1, bisect_left(times, _queued(batch)))
+            last = min(after + _COMMITS_MAX, bisect_left(times, self._acknowledged_at(batch)))
             commit = next((commits[at] for at in range(first, last) if _covers(commits[at], batch)), None)
             if commit is None or (commit.request.group, batch.seen.topic) in inputs:
                 continue
@@ -156,7 +159,11 @@ class _Program:
 
 def _covers(commit: _Commit, batch: Part) -> bool:
     """True if the commit finishes input from before the batch, and leaves none. Reading the output is no input."""
-    sent = batch.began if batch.began <= commit.request.began else _queued(batch) + _TIMESTAMP_STEP
+    sent = batch.began
+    if sent > commit.request.began:
+        sent = _queued(batch) + _TIMESTAMP_STEP  # timestamps are rounded down
+        if sent > (commit.request.answered or 0):
+            return False  # the program may have waited for the commit, as it may if it has an outbox
     return commit.first_fetched <= sent and all(
         time > batch.began for topic, time in commit.unfinished.items() if topic != batch.seen.topic
     )

@@ -63,7 +63,9 @@ def duplicate_records(history: History) -> Iterator[ClientWarning]:
 
 def _may_repeat(batch: Part, failed: Part) -> bool:
     answered = failed.request.answered
-    return batch.connection != failed.connection if answered is None else answered <= batch.began
+    if answered is not None:
+        return answered <= batch.began
+    return batch.connection != failed.connection or batch.succeeded  # with gRPC, a call can break by itself
 
 
 def producer_per_record(history: History) -> Iterator[ClientWarning]:

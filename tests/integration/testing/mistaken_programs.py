@@ -149,6 +149,7 @@ def reset_after_refused_offset_fetch(klamm: Kit) -> None:
 def commit_before_delivery(klamm: Kit) -> None:
     seed(klamm, 3)
     klamm.topic("invoices")
+    klamm.on("OffsetCommit").delay(0.01)  # longer than the step of timestamps
     producer = producer_of(klamm, linger_ms=60_000)
     with consumer_of(klamm) as consumer:
         for message in read(klamm, consumer, 3):
