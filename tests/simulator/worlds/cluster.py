@@ -468,12 +468,15 @@ def _chance_and_time(loop: SimulatedLoop, seed: int) -> Iterator[None]:
         for name, stand_in in (
             ("monotonic", lambda: loop.now_s),
             ("monotonic_ns", lambda: int(loop.now_s * 1e9)),
+            ("clock_gettime_ns", lambda _: int(loop.now_s * 1e9)),  # the SDK's monotonic clock
             ("perf_counter", lambda: loop.now_s),
             ("time", lambda: wall_ns() / 1e9),
             ("time_ns", wall_ns),
             ("sleep", lambda _: None),  # for threads, whose work runs in line here
         ):
             patches.enter_context(patch.object(time, name, stand_in))
+        for module in ("login", "transport"):  # the simulated gRPC has the simulated clock, so its deadlines work
+            patches.enter_context(patch(f"klamm.client.network.{module}.is_wall_time_faked", lambda: False))
         patches.enter_context(patch("klamm.proto.records.codec.DefaultRecordBatchBuilder", Builder))
         patches.enter_context(patch.object(os, "urandom", chance.randbytes))
         patches.enter_context(patch.object(os, "getpid", lambda: _PID))  # keeps the length of a file the same
