@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from .options import Options
 
 MARK: Final = "klamm_explore"
-SUMMARY_ATTRIBUTE: Final = "klamm_exploration"
+_SUMMARY: Final = "klamm_exploration"
 """Of a report, because reports are what xdist's workers send."""
-TIMEOUT_SETTINGS: Final = pytest.StashKey[Any]()
+_TIMEOUT: Final = pytest.StashKey[Any]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -48,7 +48,12 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
         return None
     from .pytest_runner import explore_item
 
-    explore_item(item, nextitem, options)
+    item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+    reports, summary = explore_item(item, nextitem, options, item.stash.get(_TIMEOUT, None))
+    setattr(reports[-1], _SUMMARY, summary)
+    for report in reports:
+        item.ihook.pytest_runtest_logreport(report=report)
+    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
     return True
 
 
@@ -64,18 +69,18 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(tryfirst=True, optionalhook=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> None:
     """Notes the limit of pytest-timeout, which then holds for each run instead of for all together."""
-    item.stash[TIMEOUT_SETTINGS] = settings
+    item.stash[_TIMEOUT] = settings
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Says for each explored test what was tried."""
     reports = [
-        report for group in terminalreporter.stats.values() for report in group if hasattr(report, SUMMARY_ATTRIBUTE)
+        report for group in terminalreporter.stats.values() for report in group if getattr(report, _SUMMARY, None)
     ]
     if reports:
         terminalreporter.section("Klamm's explorer")
     for report in reports:
-        terminalreporter.line(f"{report.nodeid}: " + "\n  ".join(getattr(report, SUMMARY_ATTRIBUTE)))
+        terminalreporter.line(f"{report.nodeid}: " + "\n  ".join(getattr(report, _SUMMARY)))
 
 
 def _options_of(item: pytest.Item) -> Options | None:

@@ -20,7 +20,6 @@ from ..kit import Kit
 from ..program import ProgramError
 from .kit_run import KitRun
 from .options import Options
-from .pytest_mark import SUMMARY_ATTRIBUTE, TIMEOUT_SETTINGS
 from .report import finding_lines, headline, run_line, summary_lines
 from .search import Exploration, Finding, explore
 from .trial import Failure, FailureKind, Run, Trial
@@ -29,10 +28,11 @@ _KIT_FOLDER: Final = str(Path(__file__).parents[1])
 _LIBRARY_FOLDERS: Final = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 
 
-def explore_item(item: pytest.Item, nextitem: pytest.Item | None, options: Options) -> None:
-    """Does for a test what pytest's own protocol does, with an exploration in the place of one run."""
-    item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-    runner = _ItemRunner(item)
+def explore_item(
+    item: pytest.Item, nextitem: pytest.Item | None, options: Options, timeout: Any
+) -> tuple[list[pytest.TestReport], list[str]]:
+    """Returns the reports of the run that matters, and the summary. `timeout` is that of pytest-timeout, or None."""
+    runner = _ItemRunner(item, timeout)
     item.config.pluginmanager.register(runner)
     try:
         exploration = explore(runner, options)
@@ -41,30 +41,28 @@ def explore_item(item: pytest.Item, nextitem: pytest.Item | None, options: Optio
     reports: list[pytest.TestReport] = (
         exploration.finding.run if exploration.finding else exploration.baseline
     ).details
-    _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
+    lines = _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
     # The runs have kept the fixtures of wider scopes. Those that the next test does not need end now.
     rest = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
     if rest.excinfo is not None:
         reports[-1] = pytest.TestReport.from_item_and_call(item, rest)
-    for report in reports:
-        item.ihook.pytest_runtest_logreport(report=report)
-    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+    return reports, lines
 
 
 class _ItemRunner:
     """A `Runner`, and for its time a plugin that sees the fixtures and errors of the test."""
 
-    def __init__(self, item: pytest.Item) -> None:
-        self._item = item
+    def __init__(self, item: pytest.Item, timeout: Any) -> None:
+        self._item, self._timeout = item, timeout
         self._kit_run = KitRun((), None)
         self._failure: Failure | None = None
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
         self._kit_run, self._failure = KitRun(trial, patience_s), None
-        if (settings := item.stash.get(TIMEOUT_SETTINGS, None)) and not settings.func_only:
+        if self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
-            item.ihook.pytest_timeout_set_timer(item=item, settings=settings)
+            item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
         item._report_sections.clear()
         try:
             reports = runtestprotocol(item, log=False, nextitem=item.parent)
@@ -120,18 +118,18 @@ def _kind_of(error: BaseException, test_name: str) -> FailureKind:
     return "test_error" if is_in_kit or (own and own[-1].co_name == test_name) else "crash"
 
 
-def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> None:
+def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
     report = next((each for each in reports if not each.passed), reports[-2])
     report.duration += exploration.seconds - sum(each.duration for each in reports)
     if exploration.baseline.is_skipped:
-        return
+        return []
     lines = summary_lines(exploration)
     if finding := exploration.finding:
         lines[1:1] = finding_lines(finding)
         _add_finding(report, finding)
     if is_verbose:
         lines += [run_line(trial, run) for trial, run in exploration.runs]
-    setattr(report, SUMMARY_ATTRIBUTE, lines)
+    return lines
 
 
 def _add_finding(report: pytest.TestReport, finding: Finding) -> None:
