@@ -115,7 +115,7 @@ class LocalCluster:
         )
         # None as long as a spare cluster will do: until the start, unless somebody asks for an address before.
         self._own = None if spare and can_be_spare(self._arguments) else OwnedCluster(self._arguments)
-        self._was_spare = False
+        self._has_successor = False  # a spare has started for the next test
         self._observer: ClusterObserver | None = None
         self._known_users: ClusterUsers | None = None
         self._closed = False
@@ -218,7 +218,6 @@ class LocalCluster:
         is_new = takes_part_in_spares or not self._processes.identities
         if takes_part_in_spares:
             self._own = SPARE.take(self._arguments, timeout_s)
-            self._was_spare = self._own is not None
         try:
             self._owned.order()
             observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
@@ -229,7 +228,7 @@ class LocalCluster:
                 self._apply_cluster_settings()
             LAUNCHER.import_ahead()
             if takes_part_in_spares:
-                SPARE.note_start(self._arguments)
+                self._has_successor = SPARE.note_start(self._arguments)
         except BaseException:
             self.close()
             raise
@@ -264,7 +263,7 @@ class LocalCluster:
             return
         self._closed = True
         self._forget_connections()
-        if self._was_spare:
+        if self._has_successor:
             SPARE.close_behind(self._owned)
         else:
             self._owned.close()

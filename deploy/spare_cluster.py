@@ -82,13 +82,13 @@ class SpareCluster:
                     return cluster
         return None
 
-    def note_start(self, arguments: ClusterArguments) -> None:
-        """A cluster with these arguments has become ready. Starts a spare if another like it will probably follow."""
+    def note_start(self, arguments: ClusterArguments) -> bool:
+        """A cluster has become ready. If another like it will probably follow, starts a spare and returns True."""
         kind = _kind_of(arguments)
         with self._lock:
             is_likely, self._last_kind = self._last_kind in (None, kind), kind
             if not is_likely or (self._spare is not None and self._spare.kind == kind):
-                return
+                return is_likely
             self.discard()
             with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:  # nobody needs it yet
                 cluster = OwnedCluster(arguments)
@@ -99,6 +99,7 @@ class SpareCluster:
                 expiry.start()
                 self._spare = _Spare(kind, cluster, expiry)
                 on_failure.pop_all()
+            return True
 
     def close_behind(self, cluster: OwnedCluster) -> None:
         """Ends a cluster, and leaves the removal of its files to its reaper, so that the next test need not wait."""

@@ -12,7 +12,7 @@ import os
 import socket
 import struct
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Final, Literal, Self
 
 STARTED: Final = "started"
@@ -36,7 +36,9 @@ class LaunchOrder:
 
     def send(self, launcher: socket.socket, *, stdout: int, stderr: int, status_fd: int) -> None:
         """Sends the order with the descriptors that the node writes to. :raises OSError: the launcher has ended"""
-        text = json.dumps(asdict(self)).encode()
+        text = json.dumps(
+            {"command": self.command, "folder": self.folder, "environment": dict(self.environment)}
+        ).encode()
         socket.send_fds(launcher, [_LENGTH.pack(len(text))], [stdout, stderr, status_fd])
         launcher.sendall(text)
 
