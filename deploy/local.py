@@ -5,8 +5,9 @@
         ...
         cluster.kill(cluster.leader_of("orders", 0))
 
-No process and no folder is left behind. The nodes end with the `with` block, and if this process is killed, a small
-reaper process ends them (`reaper.py`). For the cluster of `klamm up`, which keeps running, see `standing_cluster.py`.
+No process and no folder outlives this program. The nodes end with the `with` block, and if this process is killed, a
+small reaper process ends them (`reaper.py`). For the cluster of `klamm up`, which keeps running, see
+`standing_cluster.py`.
 
 A test can afford a cluster of its own, because the next one starts while it runs (`spare_cluster.py`).
 """
