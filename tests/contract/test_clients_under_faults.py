@@ -117,6 +117,7 @@ def test_a_aiokafka_fails_the_records_of_the_partition_after_a_refused_one(klamm
     assert (run(program("4")), log_of(klamm)) == (["ok"], "04")
 
 
+@pytest.mark.klamm_allow_warnings("incomplete_transaction")
 def test_b_aiokafka_commits_a_transaction_that_lacks_a_record(klamm: Kit) -> None:
     async def program() -> str:
         async with aio_producer(klamm, transactional_id="billing-1") as producer:
