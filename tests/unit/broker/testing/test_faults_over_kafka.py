@@ -99,6 +99,7 @@ def test_a_lost_request_takes_those_behind_it_along_but_no_earlier_response(run:
             produce(client)
         assert await produced(client) == [0]
         assert await is_cut(client)
+        await soon(lambda: not listener.agent.exchanges)
         assert await end_offset(listener) == 1
         assert [each.outcome for each in await listener.requests()] == ["answered", "request_lost", "request_lost"]
 
@@ -112,6 +113,7 @@ def test_a_lost_response_takes_the_responses_behind_it_along(run: Callable[[Test
             produce(client)
         assert await produced(client) == [0]
         assert await is_cut(client)
+        await soon(lambda: not listener.agent.exchanges)  # the third may still wait for the control server
         seen = await listener.requests()
         assert [each.outcome for each in seen] == ["answered", "response_lost", "response_lost"]
         assert [each.partitions[0].offset for each in seen] == [0, 1, 2]
