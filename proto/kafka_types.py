@@ -56,6 +56,10 @@ class ReconnectError(WireError):
     """Raised by a handler to close the connection: no response would make this client try again."""
 
 
+class ConnectionCutError(WireError):
+    """A fault in a test cluster closes the connection in place of a response."""
+
+
 class WireReader:
     """A position in a buffer; each method reads one value and moves past it.
 

@@ -6,15 +6,10 @@ from collections.abc import Awaitable
 from typing import Protocol, TypeVar
 
 from ...proto.errors import ErrorCode
-from ...proto.kafka_types import WireError
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenRequest
 
 Response = TypeVar("Response")
-
-
-class ConnectionCut(WireError):
-    """A fault closes the connection in place of a response."""
 
 
 class Call(Protocol[Response]):

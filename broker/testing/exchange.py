@@ -13,10 +13,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Generic, NamedTuple, Protocol
 
+from ...proto.kafka_types import ConnectionCutError
 from ...proto.testing.api_errors import error_in_version
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import Outcome, SeenRequest
-from .call import Call, ConnectionCut, Response
+from .call import Call, Response
 
 
 class ActiveFault:
@@ -75,7 +76,7 @@ class Stream:
     def serve(self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
         """Records the request, and serves it with the faults that hit it. Cancel the result if the client has left.
 
-        The result raises `ConnectionCut` if the connection must be closed, and whatever the call raises.
+        The result raises `ConnectionCutError` if the connection must be closed, and whatever the call raises.
         """
         return Exchange(self, request, call).response
 
@@ -265,9 +266,9 @@ class Exchange(Generic[Response]):
             await asyncio.wait((fault.ended, *others), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
             self.is_held = False
 
-    def _lose(self, outcome: Outcome) -> ConnectionCut:
+    def _lose(self, outcome: Outcome) -> ConnectionCutError:
         self._outcome = outcome
-        return ConnectionCut(f"a test has aimed {self.request.fault or 'a fault'} at it")
+        return ConnectionCutError(f"a test has aimed {self.request.fault or 'a fault'} at it")
 
     async def _close_connection(self, error: Exception) -> None:
         _settle(self._progress.begun, False)

@@ -19,6 +19,7 @@ from ...cluster.security.acls import ANONYMOUS
 from ...proto import broker_pb2
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.errors import ErrorCode
+from ...proto.kafka_types import ConnectionCutError
 from ...proto.testing.seen_request import SeenRequest
 from ...proto.transport.ended_calls import end_call
 from ..access.view import ClientView
@@ -27,7 +28,6 @@ from ..rpc.errors import Context
 from ..rpc.peer import client_id, peer_address
 from ..rpc.service import Append, BrokerService, produce_of
 from .agent import Agent
-from .call import ConnectionCut
 from .exchange import ActiveFault, Stream
 from .grpc_calls import Outcomes, ProduceCall, UnaryCall
 from .grpc_context import DetachedContext, EndedCall
@@ -37,7 +37,7 @@ _OPERATOR_TOOLS: Final = frozenset({"klamm-cli", "klamm-console", "klamm-status"
 """The client ids of those who look at a test cluster or prepare it. They are not under test."""
 _CUT: Final[Outcomes] = (ProduceOutcome(ErrorCode.NETWORK_EXCEPTION),)
 _CUT_RESPONSE: Final = broker_pb2.ProduceResponse()
-"""These two stand for `ConnectionCut`, so that it waits in line behind the responses of a produce stream."""
+"""These two stand for `ConnectionCutError`, so that it waits in line behind the responses of a produce stream."""
 
 
 class ServiceWithFaults(BrokerService):
@@ -63,7 +63,7 @@ class ServiceWithFaults(BrokerService):
             call = UnaryCall(api, request, lambda each: method(each, detached))
             try:
                 response = await self._serve(self._agent.stream(), api.name, call, client, context)
-            except ConnectionCut:
+            except ConnectionCutError:
                 await _cut(context)
             if isinstance(response, EndedCall):
                 await end_call(context, response.status, response.message, response.metadata)
@@ -140,7 +140,7 @@ class ServiceWithFaults(BrokerService):
 async def _or_cut(response: Awaitable[Outcomes]) -> Outcomes:
     try:
         return await response
-    except ConnectionCut:
+    except ConnectionCutError:
         return _CUT
 
 

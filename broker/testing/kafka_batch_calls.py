@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
-from ...proto.kafka_types import WireReader
+from ...proto.kafka_types import ConnectionCutError, WireReader
 from ...proto.records.batch import Buffer
 from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenPartition, SeenRequest
@@ -22,7 +22,7 @@ from ..kafka.handlers.shared.fetch_session import NO_SESSION
 from ..kafka.route import Deferred, Parts, Route
 from ..kafka.throttling import with_throttle_time
 from ..replication.partition_request import FetchOutcome, PartitionProduce, ProduceOutcome
-from .call import ConnectionCut, error_of
+from .call import error_of
 from .seen_parts import error_name, first_error, produced, seen_batch, with_fetched
 
 _PRODUCED: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
@@ -105,7 +105,7 @@ class ProduceCall(_BatchCall):
 
     def _close_if_no_response(self, error: ErrorCode) -> None:
         if self._request.acks == 0:
-            raise ConnectionCut(f"produce with acks=0 failed: {error.name}")  # Kafka's only way to say so
+            raise ConnectionCutError(f"produce with acks=0 failed: {error.name}")  # Kafka's only way to say so
 
     def _write(self, outcomes: Sequence[ProduceOutcome]) -> Parts:
         return produce.write_response(self._context, self._request, self._names, outcomes)
