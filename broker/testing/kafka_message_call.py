@@ -170,7 +170,7 @@ class MessageCall:
         result = results.get((asked.topic, asked.partition))
         if result is None:
             return asked
-        if self._api not in ("offset_fetch", "list_offsets"):
+        if asked.partition is None or self._api not in ("offset_fetch", "list_offsets"):
             return replace(asked, error=result.error)
         offset = result.entity.offset if self._api == "list_offsets" else result.entity.committed_offset
         return replace(asked, error=result.error, offset=None if offset < 0 else offset)

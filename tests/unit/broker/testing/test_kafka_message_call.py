@@ -198,3 +198,4 @@ def test_offsets_that_are_looked_up_are_seen() -> None:
     seen = run(Served("list_offsets", 11, asked, found).done)
     assert (seen.isolation_level, seen.partitions[0].timestamp, seen.partitions[0].offset) == (1, -2, 4)
     assert run(Served("offset_fetch", 7, {"topics": None}, found).done).partitions[0].offset == 7
+    assert run(Served("offset_fetch", 7, {"topics": [{"name": "a"}]}).done).partitions[0].offset is None
