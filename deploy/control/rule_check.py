@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.testing.api_errors import API_ERRORS
-from ...proto.testing.fault_rule import Action, FaultRule, Selector
+from ...proto.testing.fault_rule import Action, FaultRule, RequestFilter, Selector
 from ..machine.layout import ClusterLayout
 
 __tracebackhide__ = True  # pytest shows the line of the test, and none of these
@@ -36,6 +36,15 @@ def check_rule(rule: FaultRule) -> None:
     if action.after_work and action.kind in _NEVER_AFTER_WORK:
         raise ValueError(f"{action.kind} happens before the work, so it cannot have after_work")
     _check_seconds(action)
+
+
+def check_filters(names: Iterable[str]) -> None:
+    """:raises TypeError: requests cannot be selected by one of these"""
+    known = tuple(RequestFilter.__annotations__)
+    for name in names:
+        if name not in known:
+            hint = _suggestion(name, known) or f"the filters are {', '.join(known)}"
+            raise TypeError(f"requests cannot be selected by {name!r}; {hint}")
 
 
 def check_selector(selector: Selector) -> None:

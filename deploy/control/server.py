@@ -21,7 +21,7 @@ from .broker_links import BrokerLinks
 from .fault import Fault
 from .fault_table import CountedFault, FaultStatus, FaultTable
 from .request_log import RequestLog
-from .rule_check import check_rule, check_selector
+from .rule_check import check_filters, check_rule, check_selector
 
 logger = logging.getLogger(__name__)
 
@@ -125,6 +125,7 @@ class ControlServer:
 
         :raises ValueError: no request could match
         """
+        check_filters(filters)
         selector = Selector(api=api, **filters)
         check_selector(selector)
         self.call(FLUSH)

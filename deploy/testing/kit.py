@@ -16,6 +16,7 @@ from ...proto.errors import KafkaError
 from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
 from ...proto.testing.seen_request import SeenRequest
 from ..control.fault import Fault
+from ..control.rule_check import check_filters
 from ..control.timeline import timeline
 from ..local import LocalCluster
 from ..machine.security_files import APP
@@ -291,6 +292,7 @@ class Kit(Assertions):
         :raises ValueError: no request could match
         """
         __tracebackhide__ = True
+        check_filters(filters)
         return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
@@ -365,6 +367,7 @@ class AsyncKit(Twin[Kit]):
     ) -> FaultTarget[AsyncFault]:
         """Like `Kit.on`. The fault is in force when it is returned; its waits are awaited."""
         __tracebackhide__ = True
+        check_filters(filters)
         return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:

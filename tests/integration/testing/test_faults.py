@@ -19,7 +19,7 @@ from klamm.deploy.control.server import ControlServer
 from klamm.testing import Action, FaultRule, Kit, Selector, WaitTimeoutError
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings("duplicate_records", "weak_acks")]
 
 
 def producer_of(klamm: Kit, **settings: object) -> Any:
@@ -107,6 +107,9 @@ def test_a_fault_that_does_not_fire_says_what_was_seen_instead(klamm: Kit) -> No
     assert klamm.unfired_faults() == []
     with pytest.raises(ValueError, match="there is no broker 4; the brokers are 1, 2, 3"):
         klamm.slow_broker(4, 1)
+    for call in (klamm.on, klamm.requests):
+        with pytest.raises(TypeError, match="cannot be selected by 'client_id'; did you mean 'client'"):
+            call("Produce", client_id="shop")
 
 
 @pytest.mark.klamm(brokers=1, secure=True, isolated=True)
