@@ -102,7 +102,9 @@ MACOS_TESTS = tests/imitation/macos/rules_hold.py tests/imitation/macos/clusters
 MORE_MACOS_TESTS = tests/smoke/test_cluster.py \
   tests/unit/deploy/console/records/test_worker.py tests/unit/proto/transport/test_local_sockets.py \
   tests/unit/deploy/machine/test_reaper.py tests/unit/deploy/machine/test_standing_cluster.py \
-  $(addprefix tests/integration/,test_cut_off.py test_local_cluster.py test_secure_up.py testing/test_up_testing.py)
+  $(addprefix tests/integration/,test_cut_off.py test_local_cluster.py test_secure_up.py test_spare_cluster.py) \
+  $(patsubst %,tests/integration/testing/test_%.py,faults healing sessions up_testing warning_report) \
+  tests/unit/deploy/testing/test_program.py
 
 test-macos-like: dev  ## run clusters and the test kit under an imitation of macOS; needs a C compiler; SHORT=1 runs only a few tests
 	$(BIN)/python tests/imitation/macos/run.py -m pytest $(MACOS_TESTS) $(if $(SHORT),,$(MORE_MACOS_TESTS))

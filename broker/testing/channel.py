@@ -6,12 +6,14 @@ import asyncio
 import json
 import logging
 import os
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 from ...proto.testing.messages import encode
 from ...proto.transport.cancellation import end_tasks
+from ...proto.transport.local_sockets import SEND_BUFFER_BYTES
 
 logger = logging.getLogger(__name__)
 
@@ -70,6 +72,8 @@ class Channel:
         if self._path.stat().st_uid != os.geteuid():
             raise PermissionError("the socket belongs to another user")
         reader, writer = await asyncio.open_unix_connection(str(self._path), limit=_LINE_BYTES_MAX)
+        # The server reads in intervals, and macOS would take only 8 KB between two of them.
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         self._writer = writer
         try:
             self.send("hello", self._broker_id, os.getpid())

@@ -244,7 +244,10 @@ def _socket_dir(folder: Path) -> Path:
     if directory_of(inside, _LONG_PROCESS) != inside or (fits and inside.is_dir()):
         return inside
     name = hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:16]
-    return Path(tempfile.gettempdir()) / f"klamm-sockets-{os.geteuid()}-{name}"
+    outside = Path(tempfile.gettempdir()) / f"klamm-sockets-{os.geteuid()}-{name}"
+    if directory_of(outside, _LONG_PROCESS) != outside or outside.is_dir():
+        return outside
+    return Path("/tmp") / outside.name  # the temporary folder of macOS has a long path itself
 
 
 def check_folder(folder: Path) -> None:

@@ -8,6 +8,7 @@ import socket
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import confluent_kafka
 import psutil
@@ -19,6 +20,7 @@ from klamm.deploy.console.records.decoder import Decoder
 from klamm.deploy.console.records.schema import Decoded, Schema
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import PortInUseError
+from klamm.deploy.machine.layout import directory_of, local_network
 from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.transport.local_sockets import widen_local_sockets
 from klamm.testing import Kit
@@ -71,6 +73,14 @@ def test_a_reserved_port_is_free_for_its_node_and_is_not_reserved_twice() -> Non
         stack.enter_context(socket.create_server(("127.0.0.1", min(ports))))
         with pytest.raises(PortInUseError, match=f"pid {os.getpid()}"):
             PortReservation(port=min(ports))
+
+
+def test_a_cluster_in_a_deep_folder_has_room_for_the_sockets_of_each_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 501)  # the first user of a Mac; it is part of the path
+    sockets = local_network(tmp_path / "cluster").socket_dir
+    assert sockets is not None and directory_of(sockets, "controller-1") != sockets  # else it cannot be cut off
 
 
 def test_unix_sockets_are_widened() -> None:
