@@ -50,6 +50,13 @@ def spares(monkeypatch: pytest.MonkeyPatch) -> Iterator[SpareCluster]:
     own.close()
 
 
+@pytest.fixture
+def temporary() -> Iterator[Path]:
+    """A folder for temporary files with a path so long that sockets lie beside the folder of their cluster."""
+    with tempfile.TemporaryDirectory(prefix="t" * 42, dir="/tmp") as folder:
+        yield Path(folder)
+
+
 def _spare_after(spares: SpareCluster, brokers: int = 0, **arguments: Any) -> OwnedCluster:
     with LocalCluster(brokers, 1, **arguments):
         assert spares.cluster is not None
@@ -129,10 +136,10 @@ def test_an_unused_spare_ends(spares: SpareCluster) -> None:
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["ends", "is killed"])
-def test_nothing_is_left_of_a_program_that_forks_and(is_killed: bool, tmp_path: Path) -> None:
+def test_nothing_is_left_of_a_program_that_forks_and(is_killed: bool, temporary: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-P", "-W", "error::ResourceWarning", "-c", OWNER],
-        env={**os.environ, VARIABLE: "1", "TMPDIR": str(tmp_path)},
+        env={**os.environ, VARIABLE: "1", "TMPDIR": str(temporary)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -146,6 +153,6 @@ def test_nothing_is_left_of_a_program_that_forks_and(is_killed: bool, tmp_path: 
     assert len(tokens) == 2 and "ResourceWarning" not in errors, errors
 
     def is_clean() -> bool:
-        return not any(map(processes_with_token, tokens)) and not list(tmp_path.iterdir())
+        return not any(map(processes_with_token, tokens)) and not list(temporary.iterdir())
 
     assert wait_for(is_clean) if is_killed else is_clean()

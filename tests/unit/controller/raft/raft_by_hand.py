@@ -19,7 +19,9 @@ from simulator.worlds.quorum import FOLDER, LogMachine
 class Node:
     """Controller 0."""
 
-    def __init__(self, *, nodes: int = 3, disk: MemoryDisk | None = None, machine: Any = None) -> None:
+    def __init__(
+        self, *, nodes: int = 3, disk: MemoryDisk | None = None, machine: Any = None, config: RaftConfig | None = None
+    ) -> None:
         self.disk = disk or MemoryDisk(Random(1))
         if not self.disk.names(FOLDER):
             format_new(FOLDER, "q", file_system=self.disk)
@@ -35,7 +37,7 @@ class Node:
             folder=folder,
             state_machine=self.machine,
             clock=self.clock,
-            config=RaftConfig(),
+            config=config or RaftConfig(),
             random=Random(1),
         )
 

@@ -203,3 +203,10 @@ def test_after_the_death_of_the_leader_each_voter_campaigns_early_in_its_turn(
         node.clock.now_ms += 1
     turn_ms = RaftConfig().lost_leader_timeout_ms_max / (nodes - 1)
     assert turn + 0.1 <= (node.clock.now_ms - lost_ms) / turn_ms <= turn + 0.25
+
+
+def test_the_first_voter_of_a_new_quorum_on_one_machine_campaigns_as_soon_as_it_is_connected() -> None:
+    node = Node(config=RaftConfig(first_election_turn_ms=50))
+    node.core.connection_changed(NodeId(1), True)
+    node.clock.now_ms += 6
+    assert any(message.HasField("request_vote") for _, message in node.core.step())

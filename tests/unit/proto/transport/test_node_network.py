@@ -80,3 +80,14 @@ def test_a_directory_that_others_may_enter_is_refused(folder: Path) -> None:
     assert NodeNetwork(folder).prepare(0) == 65_534
     with pytest.raises(SocketDirectoryError, match="too long"):
         NodeNetwork(Path("/tmp") / ("x" * PATH_BYTES_MAX)).prepare(9292)
+
+
+def test_only_a_missing_socket_shows_that_nobody_listens(tmp_path: Path) -> None:
+    (tmp_path / "9292").touch()
+    (tmp_path / "9293").symlink_to("nothing")
+    assert [NodeNetwork(tmp_path).lacks_socket(f"127.0.0.1:{port}") for port in (9292, 9293, 9294)] == [
+        False,
+        True,
+        True,
+    ]
+    assert not NodeNetwork().lacks_socket("127.0.0.1:9294")
