@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick explore-shop chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -164,6 +164,9 @@ else
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \
 	  --scale $(or $(SCALE),1) --publish
 endif
+
+explore-shop: dev  ## let the explorer search examples/shop for each of its four planted bugs, and for one in the mended shop
+	$(BIN)/python examples/shop/explore_all.py
 
 chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and check the results; as root, each node gets its own network; by the seed, or with SECURE=yes, clients log in over TLS
 	$(BIN)/python -P tests/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \

@@ -35,6 +35,7 @@ COMMANDS: Final = (
     LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
     LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
+    LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
     LazyCommand("topics", "topics:commands", "Create, list, describe, alter and delete topics."),
     LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
     LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),

@@ -70,14 +70,14 @@ class ProcessTree:
         if self._process.returncode is None:
             self._signal_session(number)
 
-    def has_port(self, port: int) -> bool:
-        """True if one of the processes has a TCP connection from this local port."""
+    def ports(self) -> set[int]:
+        """Returns the local ports of the TCP connections of all its processes."""
+        found: set[int] = set()
         for process in self._processes():
             with contextlib.suppress(psutil.Error):
                 connections = getattr(process, "net_connections", None) or process.connections  # before psutil 6
-                if any(each.raddr and each.laddr.port == port for each in connections("tcp")):
-                    return True
-        return False
+                found.update(each.laddr.port for each in connections("tcp") if each.raddr)
+        return found
 
     def _signal_session(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS refuses if only zombies are left

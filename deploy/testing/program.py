@@ -57,6 +57,8 @@ class Program:
         self._while_down: Callable[[], None] | None = None  # set while a fault is killing it
         self._crashes_in_a_row = 0
         self._problem: str | None = None
+        self.name = " ".join(Path(each).name if os.path.isabs(each) else each.split("\n")[0] for each in self._command)
+        """For messages: the command, without the folders in it."""
         self.restarts_after_crash: Final = restart
         """What `klamm.run` got as `restart`."""
         self.has_finished = False
@@ -68,11 +70,6 @@ class Program:
 
     def __repr__(self) -> str:
         return f"<Program {self.name}: {'running' if self.is_running else f'exit code {self.exit_code}'}>"
-
-    @property
-    def name(self) -> str:
-        """The command, without the folders in it."""
-        return " ".join(Path(word).name if os.path.isabs(word) else word.split("\n")[0] for word in self._command)
 
     @property
     def pid(self) -> int | None:
@@ -161,9 +158,9 @@ class Program:
                 return
         while_down()
 
-    def has_port(self, port: int) -> bool:
-        """True if it has a TCP connection from this local port."""
-        return (tree := self._tree) is not None and tree.has_port(port)
+    def ports(self) -> set[int]:
+        """Returns the local ports of its TCP connections."""
+        return tree.ports() if (tree := self._tree) else set()
 
     def check(self) -> None:
         """:raises ProgramError: it has crashed, and is not started again"""

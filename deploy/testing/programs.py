@@ -49,10 +49,10 @@ class Programs:
         return {name: value for name, value in variables.items() if value or os.environ.get(name) == ""}
 
     def sender_of(self, request: SeenRequest) -> Program | None:
-        """The program that has sent a request. If the test's own process has, any that runs."""
-        running = sorted((each for each in self.all if each.is_running), key=lambda each: not each.restarts_after_crash)
-        port = request.connection if request.version is None else request.client_port
-        senders = [each for each in running if port and each.has_port(port)] if len(running) > 1 else []
+        """The program that has sent a request, or else any that runs. Those that are restarted are preferred."""
+        running = [each for each in self.all if each.is_running]
+        running = [each for each in running if each.restarts_after_crash] or running
+        senders = [each for each in running if request.port in each.ports()] if len(running) > 1 else []
         return next(iter(senders or running), None)
 
     def keep(self) -> Callable[[], None]:

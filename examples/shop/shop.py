@@ -41,7 +41,7 @@ class Shop:
         signal.signal(signal.SIGTERM, lambda *_: stopping.set())
         self.consumer.subscribe(["orders"])
         while not stopping.is_set():
-            message = self.consumer.poll(0.1)
+            message = self.consumer.poll(0.5)
             if message is not None and not message.error():
                 self.handle(message)
         self.consumer.close()

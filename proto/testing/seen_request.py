@@ -89,6 +89,11 @@ class SeenRequest:
     """Distinct in the cluster. It stays the same when a pending request ends."""
 
     @property
+    def port(self) -> int | None:
+        """The client's port, for either protocol."""
+        return self.connection if self.version is None else self.client_port
+
+    @property
     def is_routine(self) -> bool:
         """True for what clients send all the time while nothing happens: empty fetches, and heartbeats without news."""
         if self.error or self.fault:

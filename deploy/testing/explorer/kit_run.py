@@ -60,6 +60,7 @@ class KitRun:
             brokers=len(kit.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
             programs=_state_of_programs(kit),
+            program_ports=frozenset(port for each in kit._programs.all if not self._trial for port in each.ports()),
             had_crash=bool(self._thread_errors) or any(program.crashes for program in kit._programs.all),
         )
         return self._run

@@ -108,6 +108,8 @@ class Plan:
 
 def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
     """Plans single faults for what the runs without faults did, and then `options.seeds` mixtures of them."""
+    guessed = () if options.inputs or options.clients else _inputs_of(baselines)
+    options = replace(options, inputs=options.inputs or guessed)
     targets = find_targets([run.requests for run in baselines], options.clients, options.inputs)
     impossible = _impossible_families(baselines[-1], targets, options)
     ranked = [
@@ -119,7 +121,25 @@ def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
     ranked = sorted((each for each in ranked if allowed.issuperset(map(family_of, each[1]))), key=lambda each: each[0])
     trials = dict.fromkeys([*(trial for _, trial in ranked), *_mixtures(ranked, options)])
     notes = dict.fromkeys(note for family, note in impossible.items() if family in options.families and note)
+    notes |= {f"Writes to {topic!r} were not hit: they come from the test, and no program.": None for topic in guessed}
     return Plan(tuple(trials), tuple(notes))
+
+
+def _inputs_of(baselines: Sequence[Run]) -> tuple[str, ...]:
+    """The topics that a program reads and only the test writes to, with a client that is not under test."""
+
+    def topics(run: Run, api: str, *, of_programs: bool) -> set[str]:
+        requests = (
+            each for each in run.requests if each.api == api and (each.port in run.program_ports) == of_programs
+        )
+        return {each.topic for request in requests for each in request.partitions}
+
+    found = (
+        topics(run, "Fetch", of_programs=True)
+        & topics(run, "Produce", of_programs=False) - topics(run, "Produce", of_programs=True)
+        for run in baselines
+    )
+    return tuple(sorted(set.intersection(*found)))
 
 
 def _impossible_families(baseline: Run, targets: Sequence[Target], options: Options) -> dict[str, str]:

@@ -44,7 +44,11 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
     if tried := dict.fromkeys(trial for trial, run in runs if run.fired):
         lines.append(f"Tried: {_by_family(tried)}.")
     elif exploration.finding is None and not exploration.left_out:
-        lines.append("No fault was tried: the budget is 0, or no client made a request that the chosen faults can hit.")
+        lines.append(
+            "No fault was tried."
+            if len(exploration.runs) == 1
+            else "No client made a request that the chosen faults can hit."
+        )
     if unfired:
         lines.append(f"Hit no request: {_by_family(unfired)}.")
     if exploration.left_out:

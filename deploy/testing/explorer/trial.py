@@ -43,6 +43,8 @@ class Run:
     """The topics that the test wrote to through the kit."""
     programs: Literal["none", "finished", "running"] = "none"
     """The state in which the test left the programs that are restarted after a crash."""
+    program_ports: frozenset[int] = frozenset()
+    """The ports of the connections that programs had at the end. They tell their requests from those of the test."""
     had_crash: bool = False
     """A program or a thread ended with an error, whether or not the test failed."""
     is_skipped: bool = False

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from klamm.deploy.testing.bad_record import BadRecord
+from klamm.deploy.testing.bad_record import VALUES, BadRecord
 from klamm.deploy.testing.explorer.options import read_options
 from klamm.deploy.testing.explorer.plan import make_plan
 from klamm.deploy.testing.explorer.report import finding_lines, summary_lines
@@ -109,6 +109,14 @@ def test_bad_records_go_to_topics_that_are_seeded_and_read_and_duplicates_need_a
 
     assert {record.topic for record in bad()} == {"orders"}
     assert bad(also="duplicate_record") - bad() == {BadRecord("orders", "duplicate")}
+
+
+def test_the_producer_of_the_test_is_not_hit_but_gets_bad_records() -> None:
+    requests = (request("Produce", "orders", client_port=1), request("Fetch", "orders", client_port=2))
+    run = replace(SHOP, requests=requests, seeded=(), program_ports=frozenset({2}))
+    assert {line for line in lines_of(run) if "Produce" in line} == {
+        f'klamm.on("Produce", topic="orders").bad_record("{kind}")' for kind in VALUES
+    }
 
 
 def test_a_seed_fixes_the_mixtures() -> None:

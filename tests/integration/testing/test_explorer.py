@@ -1,0 +1,118 @@
+"""Programs, interrupting faults and the explorer, with a real cluster. `make explore-shop` tries all planted bugs."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from klamm.client import Consumer, Producer
+from klamm.proto.errors import CommitFailedError
+from klamm.testing import DeliveryError, Kit, ProgramError
+
+pytestmark = pytest.mark.integration
+
+SHOP = Path(__file__).resolve().parents[3] / "examples" / "shop"
+
+CASES = """
+import pytest
+
+def test_first(klamm, module_state): pass
+
+@pytest.fixture(scope="module")
+def module_state():
+    yield []
+    print("MODULE ENDED")
+
+class TestFresh:
+    @pytest.mark.klamm_explore(only="lose_response")
+    def test_state(self, klamm, tmp_path, module_state):
+        assert not vars(self) and not list(tmp_path.iterdir()) and not klamm.topic("t").records()
+        self.used = (tmp_path / "used").touch(), klamm.topic("t").seed([1]), module_state.append(1)
+        assert len(module_state) < 2, "the second run"
+
+@pytest.mark.klamm_explore(second=1)
+def test_wrong_mark(klamm): pass
+"""
+PRODUCER = """
+import os, sys, confluent_kafka as kafka
+producer = kafka.Producer({"bootstrap.servers": os.environ["BROKERS"]})
+offsets = []
+producer.produce("t", b"once", on_delivery=lambda error, message: offsets.append(message.offset()))
+producer.flush()
+sys.exit(offsets != [0])
+"""
+
+
+def run(*arguments: object, cwd: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    env = {**os.environ, "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
+    return subprocess.run(list(map(str, arguments)), cwd=cwd, env=env, capture_output=True, text=True, check=False)
+
+
+def run_pytest(*arguments: object, cwd: Path, **variables: str) -> str:
+    options = ("-q", "-s", "-p", "klamm.deploy.pytest_plugin", "-p", "no:cacheprovider", "--klamm-brokers", "1")
+    return run(sys.executable, "-m", "pytest", *options, *arguments, cwd=cwd, **variables).stdout
+
+
+def test_the_shop_passes_its_tests() -> None:
+    assert "3 passed" in run_pytest("--klamm-explore-seconds", "0", cwd=SHOP)
+
+
+def test_the_explorer_finds_a_bug_of_the_shop() -> None:
+    output = run_pytest("-m", "klamm_explore", cwd=SHOP, SHOP_BUG="no_idempotence")
+    assert 'Smallest cause:\n    klamm.on("Produce", topic="invoices").lose_response()' in output
+    assert "has 2 invoices" in output and "Output of `" in output
+
+
+def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_path: Path) -> None:
+    (tmp_path / "test_cases.py").write_text(CASES)
+    output = run_pytest(cwd=tmp_path)
+    assert "the second run\n" in output and "passed at first, and then failed without any fault" in output
+    assert "there is no argument 'second' (did you mean 'seconds'?)" in output
+    assert output.count("MODULE ENDED") == 1 and "1 failed, 1 passed, 1 error" in output
+
+
+def test_check_prints_the_cause_as_a_command(tmp_path: Path) -> None:
+    klamm = Path(sys.executable).with_name("klamm")
+    options = ("--brokers", "1", "--topic", "t", "--env", "BROKERS")
+    result = run(klamm, "check", *options, "--", sys.executable, "-c", PRODUCER, cwd=tmp_path)
+    assert "Smallest cause:\n    klamm fault add Produce --topic t --lose-response\n" in result.stdout, result.stderr
+    assert result.returncode == 3
+
+
+def test_a_crash_loop_ends_a_wait(klamm: Kit) -> None:
+    program = klamm.run(["sh", "-c", 'echo "no luck at $KAFKA_BOOTSTRAP_SERVERS"; exit 1'])
+    with pytest.raises(ProgramError, match=f"(?s)crash loop.*no luck at {klamm.bootstrap_servers}"):
+        klamm.group("billing").wait_caught_up()
+    program.stop()
+
+
+def test_a_bad_record_reaches_consumers_but_not_the_checks(klamm: Kit) -> None:
+    klamm.bad_record("orders", "null")
+    [seeded] = klamm.topic("orders", partitions=1).seed([{"id": 7}])
+    assert seeded.offset == 1
+    klamm.assert_exactly_once("orders", [{"id": 7}])
+    with pytest.raises(DeliveryError, match="order 7 has 2 rows"):
+        klamm.assert_exactly_once("orders", [7, 7], source=lambda r: r.json["id"], names=("orders", "rows"))
+
+
+def test_a_lost_broker_loses_what_only_it_has_acknowledged(klamm: Kit) -> None:
+    topic = klamm.topic("readings", partitions=1)
+    fault = klamm.on("Produce").lose_broker()
+    with Producer(bootstrap_servers=klamm.grpc_bootstrap_servers, acks=1, enable_idempotence=False) as producer:
+        producer.send("readings", b"1").get()
+    fault.wait()
+    assert topic.leader() != fault.wait().broker
+
+
+def test_an_eviction_makes_the_held_commit_fail(klamm: Kit) -> None:
+    klamm.topic("orders", partitions=1).seed([1])
+    fault = klamm.on("OffsetCommit").evict()
+    options = {"group_id": "billing", "auto_offset_reset": "earliest", "enable_auto_commit": False}
+    with Consumer("orders", bootstrap_servers=klamm.grpc_bootstrap_servers, **options) as consumer:
+        next(consumer)
+        with pytest.raises(CommitFailedError):
+            consumer.commit()
+    assert fault.wait().group == "billing" and not klamm.group("billing").committed()
