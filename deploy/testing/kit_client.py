@@ -6,6 +6,7 @@ caller repeats it with `wait_for`.
 
 from __future__ import annotations
 
+import threading
 import uuid
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -59,15 +60,17 @@ class KitClient:
         self.cluster = cluster
         self.waits = Waits()
         self.bad_records = BadRecords(partial(self.write, timeout_s=WAIT_SECONDS_MAX))
+        self._lock = threading.Lock()
         self._admin: Admin | None = None
         self._brokers: ClusterClient | None = None
 
     @property
     def admin(self) -> Admin:
         """An admin client that may do everything."""
-        if self._admin is None:
-            self._admin = Admin(**self._arguments(), request_timeout_ms=_CALL_TIMEOUT_MS)
-        return self._admin
+        with self._lock:
+            if self._admin is None:
+                self._admin = Admin(**self._arguments(), request_timeout_ms=_CALL_TIMEOUT_MS)
+            return self._admin
 
     def close(self) -> None:
         """Closes the connections."""

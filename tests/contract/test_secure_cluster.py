@@ -27,6 +27,7 @@ from klamm.proto import broker_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.errors import TopicAuthorizationFailedError as KlammTopicAuthorizationFailedError
+from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
 
@@ -137,10 +138,11 @@ def test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused(
 
 def test_the_program_on_the_page_about_tests(klamm_secure_cluster: LocalCluster) -> None:
     page = (Path(klamm.__file__).parent / "docs" / "testing.md").read_text(encoding="utf-8")
-    [program] = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "klamm_secure" in block]
+    [program] = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "secure=True" in block]
     names: dict[str, Any] = {}
     exec(program, names)
-    names["test_the_app_writes_invoices_but_no_orders"](klamm_secure_cluster)
+    with Kit(klamm_secure_cluster) as kit:
+        names["test_the_app_writes_invoices_but_no_orders"](kit)
 
 
 def test_a_wrong_password_is_refused_at_both_ports(klamm_secure_cluster: LocalCluster) -> None:

@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-from textwrap import dedent, indent
-
-import klamm
 import pytest
 
 pytest_plugins = ["pytester"]
@@ -64,26 +59,33 @@ def test_each_test_finds_a_clean_cluster_and_a_failed_one_shows_the_nodes_warnin
     result.stdout.no_fnmatch_line("*all_is_well*")
 
 
-def test_the_page_shows_how_to_choose_settings_and_partitions(pytester: pytest.Pytester) -> None:
-    page = (Path(klamm.__file__).parent / "docs" / "testing.md").read_text(encoding="utf-8")
-    blocks = [dedent(block) for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL)]
-    [conftest] = [block for block in blocks if "def klamm_cluster" in block]
-    [three_partitions] = [block for block in blocks if "num_partitions=3" in block]
-    pytester.makeconftest(conftest)
-    pytester.makepyfile(
-        f"""
+CONFTEST = """
+import pytest
+from klamm.testing import LocalCluster
+
+
+@pytest.fixture(scope="session")
+def klamm_cluster():
+    with LocalCluster(1, 1, broker_config={"message.max.bytes": 5_000_000, "num.partitions": 6}) as cluster:
+        yield cluster
+"""
+
+TESTS_WITH_SETTINGS = """
 from klamm.client import Producer
 
 
-def test_three(klamm_cluster, klamm_topic):
-{indent(three_partitions, "    ")}
-    assert klamm_cluster.partition(klamm_topic, 2) is not None
+def test_it_leaves_a_dead_broker(klamm_cluster):
+    klamm_cluster.kill(1)
 
 
-def test_as_many_as_the_controllers_say(klamm_cluster, klamm_topic):
-    with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers, max_request_size=5_000_000) as producer:
+def test_the_settings_hold(klamm_cluster, klamm_topic):
+    with Producer(max_request_size=5_000_000) as producer:
         producer.send(klamm_topic, b"x" * 2_000_000).get()
     assert klamm_cluster.partition(klamm_topic, 5) is not None
 """
-    )
-    pytester.runpytest_subprocess("--tb=short").assert_outcomes(passed=2)
+
+
+def test_a_project_can_define_the_cluster_which_is_healed_too(pytester: pytest.Pytester) -> None:
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(TESTS_WITH_SETTINGS)
+    pytester.runpytest_subprocess("--tb=short", "-p", "no:randomly").assert_outcomes(passed=2)
