@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _OTHERS_MAX: Final = 2
 """How many clusters with the options of a mark keep running, beside the default one."""
-_OUTLIVING: Final[list[Kit]] = []
+_OUTLIVING: Final[list[KitPool]] = []
 
 
 class KitPool:
@@ -54,18 +54,23 @@ class KitPool:
         """Removes the clusters. One whose address was promised is left to its reaper, and ends with this process:
         clients that were made at import live as long, and would fill the terminal with errors.
         """
+        while _OUTLIVING:  # of an earlier session in this process
+            _OUTLIVING.pop()._close_all_but(None)
+        # The threads of its relays keep it from the garbage collector while Python ends.
+        outliving = self._running(self.options) if self._relays else None
+        if outliving is not None:
+            _OUTLIVING.append(self)
+        self._close_all_but(outliving)
+
+    def _close_all_but(self, spared: Kit | None) -> None:
         with self._lock, contextlib.ExitStack() as stack:
             self._is_closed = True
-            for relay in self._relays:
-                stack.callback(relay.close)
-            while _OUTLIVING:  # of an earlier session in this process
-                stack.callback(_OUTLIVING.pop().close)
-            for options, kit in self._kits:
-                if self._relays and options == self.options:
-                    _OUTLIVING.append(kit)
-                else:
-                    stack.callback(kit.close)
-            self._kits.clear()
+            for _, kit in self._kits:
+                if kit is not spared:
+                    stack.callback(self._remove, kit)
+            if spared is None:
+                for relay in self._relays:
+                    stack.callback(relay.close)
 
     @contextlib.contextmanager
     def lend(self, options: ClusterOptions) -> Iterator[Kit]:
@@ -162,7 +167,7 @@ class KitPool:
     def _ports(self, *, of_kafka: bool) -> list[int]:
         """The ports of the default cluster's running brokers, beginning with another one each time."""
         with self._lock:
-            if self._is_closed or self._start_error is not None:
+            if (self._is_closed or self._start_error is not None) and self._running(self.options) is None:
                 return []
             try:
                 cluster = self._shared(self.options).cluster
