@@ -1,6 +1,6 @@
 """The everyday tasks of somebody who tests a Kafka program. Each takes less than ten lines, with every library.
 
-`make test-kit-tasks ROUNDS=20` runs them all; tests/integration/testing/test_tasks.py runs each once.
+`make test-kit-tasks ROUNDS=20` runs them all; tests/integration/testing/test_tasks.py runs some of them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The tasks of tests/kit_tasks/ are short and work. Each runs once here, and the libraries take turns."""
+"""The tasks of tests/kit_tasks/ are short and work. Some run here, once and each with another library."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 
 TESTS = Path(__file__).parents[2]
 TASKS = TESTS / "kit_tasks" / "tasks.py"
+CHOSEN = "seed_run or poison or second_member or commit_fails or is_refused or made_at_import"
 
 
 def test_each_task_takes_less_than_ten_lines() -> None:
@@ -20,7 +21,7 @@ def test_each_task_takes_less_than_ten_lines() -> None:
 
 
 @pytest.mark.integration
-def test_each_task_works() -> None:
-    command = [sys.executable, "-m", "pytest", "-p", "kit_tasks.rounds", str(TASKS)]
+def test_some_tasks_work() -> None:
+    command = [sys.executable, "-m", "pytest", "-p", "kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]
     done = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -93,6 +93,7 @@ def test_a_group_is_caught_up_before_a_gap_of_compaction_at_the_end(klamm: Kit) 
     klamm.group("billing").wait_caught_up(timeout_s=0)
 
 
+@pytest.mark.klamm_allow_warnings("aborted_records_read")
 def test_a_consumer_that_reads_aborted_records_is_waited_for(klamm: Kit) -> None:
     klamm.topic("orders").seed(["good"])
     klamm.topic("orders").seed(["aborted"], aborted=True)
