@@ -101,7 +101,8 @@ async def restore(
     if missing:
         raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
     chosen = [topic for topic in manifest.topics if not topics or topic.name in topics]
-    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings) as consumer:
+    reading: dict[str, Any] = {"client_id": "klamm-restore", **settings}
+    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
         there = {topic.name: topic for topic in await admin.describe_topics()}
         done = {topic.name: await _done(archive, admin, consumer, topic, there.get(topic.name)) for topic in chosen}
         missing = {topic.name for topic in chosen} - there.keys()

@@ -57,7 +57,8 @@ def with_confluent_in_the_background(klamm: Kit, stop: threading.Event) -> None:
     def delivered(message: Any, error: Any, _: Any) -> None:
         if error:
             raise RuntimeError(error)
-        consumer.store_offsets(message)
+        with contextlib.suppress(confluent_kafka.KafkaException):  # the partition may have gone to another member
+            consumer.store_offsets(message)
 
     with contextlib.closing(consumer):
         while not stop.is_set():
