@@ -110,11 +110,12 @@ test-macos-like: dev  ## run clusters and the test kit under an imitation of mac
 	$(BIN)/python tests/imitation/macos/run.py -m pytest $(MACOS_TESTS) $(if $(SHORT),,$(MORE_MACOS_TESTS))
 
 # Only modules that import something of the system can differ there. Without the others, mypy takes 2 s instead of 12,
-# and must not mind that their names have no types.
-mypy_for = @echo mypy --platform $(1); $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports skip \
-  $(addprefix --disable-error-code ,has-type misc no-any-return untyped-decorator unused-ignore) \
-  $$(grep -rlE --include '*.py' '^ *(import|from) (errno|fcntl|mmap|os|psutil|resource|select|selectors|signal|socket|time)( |$$)' \
-     $(addprefix .types/klamm/,$(2)))
+# but knows none of their types. So only its reports of what the system lacks count.
+mypy_for = @echo mypy --platform $(1); \
+  report=$$($(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports skip $$(grep -rlE --include '*.py' \
+    '^ *(import|from) (errno|fcntl|mmap|os|psutil|resource|select|selectors|signal|socket|time)( |$$)' \
+    $(addprefix .types/klamm/,$(2)))); \
+  if test $$? -gt 1; then echo "$$report"; exit 1; fi; ! echo "$$report" | grep -E '\[(attr-defined|name-defined|call-arg)\]$$'
 
 check: dev proto-check  ## check style, types and layers
 	$(BIN)/ruff check .

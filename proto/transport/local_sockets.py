@@ -68,7 +68,7 @@ def connected_tcp_ports() -> set[int]:
     def note(found: socket.socket) -> None:
         port = found.getpeername()[1]
         with suppress(BlockingIOError):
-            if not found.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+            if sys.platform != "win32" and not found.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                 return
         ports.add(port)
 
