@@ -15,7 +15,7 @@ from ...proto.testing.fault_rule import FaultRule
 from ...proto.testing.seen_request import SeenRequest
 from ..control.fault import Fault
 from ..machine.errors import ClusterStateError, DeployError
-from ..machine.polling import pause
+from ..machine.polling import monotonic, pause, poll
 from .group import Group
 from .kit_client import KitClient
 from .program import Program
@@ -23,6 +23,10 @@ from .programs import Programs
 from .topic import Topic
 
 _LOOK_SECONDS: Final = 0.02
+_HEARTBEATS: Final = ("Heartbeat", "ConsumerGroupHeartbeat")
+_HEARTBEAT_SECONDS_MAX: Final = 3.5
+"""Clients send one every three seconds. It may be stuck behind the held request, and is then served right after it."""
+_ACK_SECONDS_MAX: Final = 5.0
 _ALONE_SECONDS: Final = 0.2
 """How long a broker that is about to be lost goes on without the others."""
 
@@ -87,8 +91,17 @@ class Interruption(Fault):
         self.release()
 
     def _rebalance(self, request: SeenRequest) -> None:
-        for group in self._groups_of(request):
+        """A quick test would be over before the next heartbeat tells the members, so the request waits for that."""
+        groups = self._groups_of(request)
+        for group in groups:
             Group(self._client, group).rebalance()
+
+        def is_known() -> bool:
+            later = (each for each in self._control.requests() if each.began > request.began and each.group in groups)
+            return self._ended.is_set() or any(each.api in _HEARTBEATS and not each.is_routine for each in later)
+
+        if request.api not in _HEARTBEATS:
+            poll(is_known, deadline=monotonic() + _HEARTBEAT_SECONDS_MAX)
         self.release()
 
     def _move_coordinator(self, request: SeenRequest) -> None:
@@ -111,9 +124,13 @@ class Interruption(Fault):
 
     def _lose_broker(self, request: SeenRequest) -> None:
         self._client.cluster.cut_off(request.broker)
-        self._ended.wait(_ALONE_SECONDS / 2)  # the broker closes its connections when it gets the signal
+        self._control.requests()  # a round trip: the broker has now handled the signal that closes its connections
         self.release()
-        self._ended.wait(_ALONE_SECONDS)
+        # Without the others it never answers acks=all, so that is not waited for.
+        poll(
+            lambda: any(each.id == request.id and each.outcome != "pending" for each in self._control.requests()),
+            deadline=monotonic() + (_ACK_SECONDS_MAX if request.acks in (0, 1) else _ALONE_SECONDS),
+        )
         self._kill_broker(request)
 
     def _bad_record(self, request: SeenRequest) -> None:

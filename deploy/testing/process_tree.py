@@ -16,6 +16,8 @@ from typing import IO, Final
 
 import psutil
 
+from ..machine.polling import pause
+
 _TOKEN_PREFIX: Final = "KLAMM_PROCESS_TREE_"
 """The token is in the variable's name, so that a tree within a tree keeps both."""
 _WATCHDOG: Final = 'read -r line || kill -s KILL -- "-$0"'
@@ -32,6 +34,7 @@ class ProcessTree:
         self, command: Sequence[str], *, env: Mapping[str, str], cwd: str | os.PathLike[str] | None, output: IO[bytes]
     ) -> None:
         self._token = _TOKEN_PREFIX + uuid.uuid4().hex
+        self._is_stopping = self._has_ended = False
         self._older_pids = set(psutil.pids())
         self._process = subprocess.Popen(
             command,
@@ -58,6 +61,10 @@ class ProcessTree:
     def wait(self) -> int:
         """Waits for the first process, kills the others, and returns its exit code, or minus its signal. Call once."""
         code = self._process.wait()
+        # A wrapper such as `sh -c` ends at once, while the program below it is still shutting down.
+        while self._is_stopping and any(map(self._runs_in_session, self._processes())):
+            pause(0.02)
+        self._has_ended = True
         self._signal_session(signal.SIGKILL)
         for process in self._processes():
             with contextlib.suppress(psutil.Error):
@@ -67,7 +74,8 @@ class ProcessTree:
 
     def send_signal(self, number: int) -> None:
         """Sends a signal to the first process and its children, unless it has ended."""
-        if self._process.returncode is None:
+        self._is_stopping = number != signal.SIGKILL
+        if not self._has_ended:
             self._signal_session(number)
 
     def ports(self) -> set[int]:
@@ -78,6 +86,12 @@ class ProcessTree:
                 connections = getattr(process, "net_connections", None) or process.connections  # before psutil 6
                 found.update(each.laddr.port for each in connections("tcp") if each.raddr)
         return found
+
+    def _runs_in_session(self, process: psutil.Process) -> bool:
+        try:
+            return os.getpgid(process.pid) == self.pid and process.status() != psutil.STATUS_ZOMBIE
+        except (psutil.Error, OSError):
+            return False
 
     def _signal_session(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS refuses if only zombies are left

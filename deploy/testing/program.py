@@ -104,7 +104,8 @@ class Program:
 
     def kill(self) -> None:
         """Kills it with SIGKILL, and ends its sessions and transactions at once. It stays down until `start`."""
-        self._end(signal.SIGKILL, None)
+        if not self._end(signal.SIGKILL, WAIT_SECONDS_MAX):
+            raise ProgramError(f"`{self.name}` cannot be killed; does it run as another user?")
 
     def stop(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int | None:
         """Sends it SIGTERM, waits for its end, and returns its exit code. It stays down until `start`.
@@ -154,7 +155,7 @@ class Program:
             if (tree := self._tree) is not None:
                 self._while_down = while_down
                 tree.send_signal(signal.SIGKILL)
-                self._changed.wait_for(lambda: self._tree is not tree)
+                self._changed.wait_for(lambda: self._tree is not tree, WAIT_SECONDS_MAX)
                 return
         while_down()
 
@@ -194,7 +195,7 @@ class Program:
         self.has_finished = False
         threading.Thread(target=self._watch, args=(tree, hits), name="klamm-program", daemon=True).start()
 
-    def _end(self, number: int, timeout_s: float | None) -> bool:
+    def _end(self, number: int, timeout_s: float) -> bool:
         with self._changed:
             self._is_wanted, self._problem = False, None
             if (tree := self._tree) is None:

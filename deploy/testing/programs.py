@@ -37,7 +37,7 @@ class Programs:
             restart=restart,
             waits=self._client.waits,
             end_sessions=self._end_sessions,
-            fault_hits=lambda: sum(fault.hits for fault in self._client.cluster.control.faults()),
+            fault_hits=self._fault_hits,
         )
         program.start()
         self.all = [*self.all, program]
@@ -91,6 +91,12 @@ class Programs:
         __tracebackhide__ = True
         for program in self.all:
             program.check()
+
+    def _fault_hits(self) -> int:
+        try:
+            return sum(fault.hits for fault in self._client.cluster.control.faults())
+        except DeployError:  # the cluster of `Kit.attach` was stopped
+            return 0
 
     def _end_sessions(self) -> None:
         with contextlib.suppress(

@@ -47,7 +47,7 @@ _RANKS: Final[dict[str, dict[Action, float]]] = {
         _TIMED_OUT: 9,
         Action(kind="kill_broker", after_work=True): 9,
         _LOSE_BROKER: 12,
-        _REBALANCE: 10,
+        _REBALANCE: 6.5,
         _LOSE_REQUEST: 10,
         _LATE: 11,
         Action(kind="move_leader"): 11,

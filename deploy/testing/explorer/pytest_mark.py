@@ -91,7 +91,7 @@ def _options_of(item: pytest.Item) -> Options | None:
 
     if mark.args:
         raise ValueError("its arguments need names, as in seconds=30")
-    if "klamm" not in getattr(item, "fixturenames", ()):
+    if "_klamm_kit" not in getattr(item, "fixturenames", ()):
         raise ValueError("the test must use the fixture klamm")
     seconds = item.config.getoption("--klamm-explore-seconds")
     return read_options(**(mark.kwargs if seconds is None else {**mark.kwargs, "seconds": seconds, "runs": None}))

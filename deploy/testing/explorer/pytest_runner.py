@@ -15,8 +15,8 @@ from typing import Any, Final
 import pytest
 from _pytest.runner import runtestprotocol
 
+from ...machine.polling import monotonic
 from ..delivery_checks import DeliveryError
-from ..kit import Kit
 from ..program import ProgramError
 from .kit_run import KitRun
 from .options import Options
@@ -64,6 +64,7 @@ class _ItemRunner:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
         item._report_sections.clear()
+        began = monotonic()  # not the durations of the reports, which freezegun can falsify
         try:
             reports = runtestprotocol(item, log=False, nextitem=item.parent)
         finally:
@@ -71,14 +72,13 @@ class _ItemRunner:
         if item.__dict__.pop("_instance", None) is not None:
             item._obj = None  # a test in a class gets a new instance, too
         is_skipped = self._failure is None and any(report.skipped for report in reports)
-        seconds = sum(report.duration for report in reports)
-        return replace(run, failure=self._failure, seconds=seconds, is_skipped=is_skipped, details=reports)
+        return replace(run, failure=self._failure, seconds=monotonic() - began, is_skipped=is_skipped, details=reports)
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
         """Adds the faults before any fixture that uses the kit can start a program."""
         outcome = yield
-        if fixturedef.argname == "klamm" and outcome.excinfo is None and isinstance(outcome.get_result(), Kit):
+        if fixturedef.argname == "_klamm_kit" and outcome.excinfo is None:
             self._kit_run.begin(outcome.get_result())
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
@@ -120,7 +120,7 @@ def _kind_of(error: BaseException, test_name: str) -> FailureKind:
 
 def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
     report = next((each for each in reports if not each.passed), reports[-2])
-    report.duration += exploration.seconds - sum(each.duration for each in reports)
+    report.duration = exploration.seconds
     if exploration.baseline.is_skipped:
         return []
     lines = summary_lines(exploration)

@@ -62,7 +62,7 @@ def find_targets(runs: Sequence[Sequence[SeenRequest]], clients: Sequence[str], 
 
 
 def _selectors(request: SeenRequest) -> Iterator[Selector]:
-    topics = [each.topic for each in request.partitions] if request.api in _BY_TOPIC else []
+    topics: list[str | None] = [each.topic for each in request.partitions] if request.api in _BY_TOPIC else []
     for topic in topics or [None]:
         yield Selector(
             api=request.api,

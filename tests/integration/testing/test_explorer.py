@@ -98,13 +98,14 @@ def test_a_bad_record_reaches_consumers_but_not_the_checks(klamm: Kit) -> None:
         klamm.assert_exactly_once("orders", [7, 7], source=lambda r: r.json["id"], names=("orders", "rows"))
 
 
+@pytest.mark.klamm_allow_warnings("weak_acks")
 def test_a_lost_broker_loses_what_only_it_has_acknowledged(klamm: Kit) -> None:
     topic = klamm.topic("readings", partitions=1)
     fault = klamm.on("Produce").lose_broker()
     with Producer(bootstrap_servers=klamm.grpc_bootstrap_servers, acks=1, enable_idempotence=False) as producer:
         producer.send("readings", b"1").get()
     fault.wait()
-    assert topic.leader() != fault.wait().broker
+    assert topic.records() == []
 
 
 def test_an_eviction_makes_the_held_commit_fail(klamm: Kit) -> None:

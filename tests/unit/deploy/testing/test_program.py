@@ -82,6 +82,15 @@ def test_stop_kills_a_program_that_ignores_it(run: Run) -> None:
     assert not program.is_running
 
 
+def test_stop_waits_for_the_program_below_a_wrapper(run: Run) -> None:
+    program = run(
+        """sh -c 'trap "sleep 0.1; echo closed; exit" TERM; echo ready; while :; do sleep 0.05; done'; true"""
+    )
+    program.wait_for_output("ready")
+    program.stop()
+    assert "closed" in program.output
+
+
 def test_a_missing_folder_is_named(run: Run) -> None:
     with pytest.raises(ProgramError, match="No such file or directory: /no/such"):
         run("true", cwd="/no/such")
