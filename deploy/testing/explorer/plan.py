@@ -175,7 +175,7 @@ def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:
     """How long a program gets to commit what it has not yet written, before it is killed."""
     began = [request.began for request in baseline.requests if target.selector.matches(request)][nth - 1]
     later = (each.began for each in baseline.requests if each.api == "OffsetCommit" and each.began > began)
-    return round(min(next(later, began) - began + 0.3, _COMMIT_WAIT_SECONDS_MAX), 1)
+    return round(min(1.5 * (next(later, began) - began) + 0.3, _COMMIT_WAIT_SECONDS_MAX), 1)
 
 
 def _bad_records(baselines: Sequence[Run], options: Options) -> Iterator[tuple[float, Trial]]:

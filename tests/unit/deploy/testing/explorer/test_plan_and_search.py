@@ -56,7 +56,7 @@ def test_the_usual_bugs_come_first() -> None:
         'klamm.on("Produce", topic="invoices", nth=3).lose_response()',
         'klamm.on("OffsetCommit", group="billing", nth=3).kill()',
         'klamm.on("OffsetCommit", group="billing", nth=3).kill(after_work=True)',
-        'klamm.on("Produce", topic="invoices", nth=3).kill(seconds=2.3)',
+        'klamm.on("Produce", topic="invoices", nth=3).kill(seconds=3.3)',
     ]
 
 
