@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from .testing import warning_report
+from .testing import short_traceback, warning_report
 from .testing.environment import LOGIN_VARIABLE, Addresses, variables_for
 from .testing.kit_pool import KitPool
 from .testing.options import ClusterOptions, parse_settings, parse_topics, parse_variables
@@ -237,8 +237,10 @@ def _heal(cluster: LocalCluster) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Fails a test for what the kit has found, and adds what the cluster knows to the report of a failed one."""
+    if call.excinfo is not None and KIT in item.stash:
+        short_traceback.shorten(call.excinfo)
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
     if _CLUSTERS not in item.stash:

@@ -100,6 +100,9 @@ def _check_seconds(action: Action) -> None:
 def _suggestion(wrong: str, names: Collection[str]) -> str:
     import difflib  # only here: it would add to the start of every cluster
 
+    for name in names:
+        if sorted(_letters(name)) == sorted(_letters(wrong)):  # its words in another order
+            return f"did you mean {name!r}?"
     by_letters = {_letters(name): name for name in names}
     close = difflib.get_close_matches(_letters(wrong), by_letters, n=1, cutoff=0.6)
     return f"did you mean {by_letters[close[0]]!r}?" if close else ""

@@ -27,6 +27,8 @@ class FaultTarget(Generic[Added]):
         check_selector(selector)
         self._selector = selector
         self._add = add
+        self.is_used = False
+        """False until an action is called."""
 
     def __repr__(self) -> str:
         return self._selector.as_code()
@@ -80,6 +82,7 @@ class FaultTarget(Generic[Added]):
         With `seconds`, the program runs on for this long while the request is held. It is restarted as after a crash.
         """
         __tracebackhide__ = True
+        self.is_used = True
         if not isinstance(program, Program | AsyncProgram | None):
             raise TypeError(f"kill takes what klamm.run has returned, not {program!r}")
         rule = FaultRule(self._selector, Action(kind="kill", after_work=after_work, seconds=seconds))
@@ -114,10 +117,12 @@ class FaultTarget(Generic[Added]):
     def bad_record(self, kind: BadValue = "malformed") -> Added:
         """Writes a bad record ahead of those of a Produce request. For seeded records, see `Kit.bad_record`."""
         __tracebackhide__ = True
+        self.is_used = True
         if self._selector.api != "Produce" or kind not in VALUES:
             raise ValueError(f'bad_record needs on("Produce") and one of {", ".join(VALUES)}')
         return self._aim(Action(kind="bad_record", record=kind))
 
     def _aim(self, action: Action) -> Added:
         __tracebackhide__ = True
+        self.is_used = True
         return self._add(FaultRule(self._selector, action))

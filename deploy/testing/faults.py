@@ -11,6 +11,7 @@ from ...proto.testing.fault_rule import Action, FaultRule, Selector
 from ..control.fault import Fault
 from ..control.rule_check import check_broker
 from ..machine.errors import ClusterStateError
+from .fault_target import Added, FaultTarget
 from .interruption import Interruption
 from .kit_client import KitClient
 from .program import Program
@@ -25,6 +26,7 @@ class Faults:
         self._client, self._programs = client, programs
         self._cluster = client.cluster
         self._added: list[Fault] = []
+        self._targets: list[FaultTarget[Any]] = []
         self.are_all_optional = False
         """Until `forget`. The explorer's faults may take the requests that those of the test are aimed at."""
 
@@ -41,6 +43,11 @@ class Faults:
         self._added.append(fault)
         return fault
 
+    def expect_action(self, target: FaultTarget[Added]) -> FaultTarget[Added]:
+        """Returns the target. If it gets no action, the test has forgotten one, and would pass without any fault."""
+        self._targets.append(target)
+        return target
+
     def unfired(self) -> list[Fault]:
         return [each for each in self._added if not each.is_optional and not each.hits]
 
@@ -49,6 +56,11 @@ class Faults:
         if self.are_all_optional:
             return []
         unfired = [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+        unfired += [
+            f"A fault has no action: {each!r}\n  call one on it, such as .lose_response() or .hold()"
+            for each in self._targets
+            if not each.is_used
+        ]
         return unfired + [each.problem for each in self._interruptions() if each.problem and not each.is_optional]
 
     def end(self) -> None:
@@ -70,7 +82,7 @@ class Faults:
 
     def forget(self) -> None:
         """Forgets the faults, and the requests seen."""
-        self._added, self.are_all_optional = [], False
+        self._added, self._targets, self.are_all_optional = [], [], False
         if self._cluster.layout.is_testing:
             self._cluster.control.forget_requests()
 

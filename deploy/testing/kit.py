@@ -293,7 +293,8 @@ class Kit(Assertions):
         """
         __tracebackhide__ = True
         check_filters(filters)
-        return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
+        selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
+        return self._faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
         """Like `on`, for a fault that is given as a value. `program` is that of `kill`."""
@@ -368,7 +369,8 @@ class AsyncKit(Twin[Kit]):
         """Like `Kit.on`. The fault is in force when it is returned; its waits are awaited."""
         __tracebackhide__ = True
         check_filters(filters)
-        return FaultTarget(Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters), self.add_fault)
+        selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
+        return self._kit._faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:
         """Like `Kit.add_fault`."""

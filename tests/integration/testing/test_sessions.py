@@ -93,6 +93,14 @@ def test_a_cluster_of_its_own(klamm_isolated, klamm, brokers):
     assert topics() == {"orders": 2}
 
 
+def test_a_forgotten_action(klamm):
+    klamm.on("Produce").lose_response
+
+
+def test_a_wrong_call(klamm):
+    klamm.cluster.kill(7)
+
+
 @pytest.mark.klamm(broker=1)
 def test_a_wrong_mark(klamm):
     pass
@@ -106,14 +114,16 @@ def test_a_session_whose_program_connects_at_import(pytester: pytest.Pytester, m
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("--klamm-brokers=1", "-p", "no:randomly", "--tb=short")
-    result.assert_outcomes(passed=7, failed=1, errors=1)
+    result.assert_outcomes(passed=7, failed=3, errors=1)
     result.stdout.fnmatch_lines(
         [
             "klamm: the mark klamm takes brokers=*, but not broker=",
+            'A fault has no action: klamm.on("Produce")',
             "*could not be healed, so the next test gets a new one*",
             "FAILED *test_it_fails_with_a_dead_broker*",
         ]
     )
+    result.stdout.fnmatch_lines(["    klamm.cluster.kill(7)", "E *there is no node 'broker-7'*"], consecutive=True)
     assert result.errlines == []
 
 

@@ -100,6 +100,7 @@ def test_a_rule_is_written_as_the_code_that_makes_it(code: str) -> None:
     [
         ('on("Prodcue")', "there is no API 'Prodcue'; did you mean 'Produce'"),
         ('on("offset_commit")', "did you mean 'OffsetCommit'"),
+        ('on("CommitOffset")', "did you mean 'OffsetCommit'"),
         ('on("xyz")', "the APIs are AddOffsetsToTxn, "),
         ('on("Produce").error("NotLeaderOrFollowerError")', "did you mean 'NOT_LEADER_OR_FOLLOWER'"),
         ('on("Produce").error("NOT_LEADER")', "did you mean 'NOT_LEADER_OR_FOLLOWER'"),
