@@ -168,7 +168,10 @@ def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
         for place, nth in enumerate(target.occurrences()):
             is_unwritten = target.api == "Produce" and action == _KILL
             chosen = replace(action, seconds=_seconds_to_commit(target, nth, baseline)) if is_unwritten else action
-            yield rank + place * _RANK_PER_OCCURRENCE, (FaultRule(replace(target.selector, nth=nth), chosen),)
+            # In a topic of states, a later write makes up for a lost one. Only the loss of the last one shows.
+            is_last_refusal = action.error == REFUSAL and nth == len(target.requests)
+            later = min(place, 0.25) if is_last_refusal else place
+            yield rank + later * _RANK_PER_OCCURRENCE, (FaultRule(replace(target.selector, nth=nth), chosen),)
 
 
 def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:

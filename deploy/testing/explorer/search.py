@@ -5,6 +5,7 @@ It starts nothing and reads no clock: a `Runner` runs the test and says how long
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
@@ -120,7 +121,8 @@ class _Search:
         """The test's whole time-out has been waited out once. From then on, much longer than a good run is enough."""
         if not _is_timeout(finding.run):
             return None
-        return _PATIENCE_SECONDS_MIN + 1.5 * max(run.seconds for _, run in self._result.runs if not run.failure)
+        longest = max(run.seconds for _, run in self._result.runs if not run.failure)
+        return math.ceil(_PATIENCE_SECONDS_MIN + 1.5 * longest)  # whole seconds, for the message
 
 
 def _has_failed(run: Run) -> bool:

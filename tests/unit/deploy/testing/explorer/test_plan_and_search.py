@@ -70,6 +70,10 @@ def test_the_middle_the_first_and_the_last_request_are_hit() -> None:
     assert [rule.selector.nth for (rule,) in trials] == [3, 1, 5]
 
 
+def test_the_last_write_is_refused_early_because_no_later_one_makes_up_for_it() -> None:
+    assert 'klamm.on("Produce", topic="invoices", nth=5).error("UNKNOWN_SERVER_ERROR")' in lines_of(SHOP)[:10]
+
+
 def test_names_that_change_between_runs_are_not_used() -> None:
     runs = [
         replace(
@@ -156,7 +160,7 @@ def test_a_mixture_is_shrunk_to_the_faults_that_it_needs() -> None:
 
 def test_the_whole_time_out_is_waited_for_once() -> None:
     exploration = explore(failing(has("kill"), "timeout"), read_options())
-    assert [run.seconds for _, run in exploration.runs if run.failure] == [30.0, 4.5, 4.5, 4.5]
+    assert [run.seconds for _, run in exploration.runs if run.failure] == [30.0, 5, 5, 5]
 
 
 def test_a_failure_without_faults_is_reported_as_such() -> None:
