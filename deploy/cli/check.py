@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
@@ -16,13 +17,14 @@ from ..testing.explorer.report import finding_lines, headline, run_line, summary
 from ..testing.explorer.search import Runner, explore
 from ..testing.explorer.trial import Cause, Run, Trial
 from ..testing.fault_command import as_command
-from ..testing.options import parse_settings, parse_topics, parse_variables
+from ..testing.options import TopicOptions, parse_settings, parse_topics, parse_variables
 from .control import CHECK_FAILED
 from .fault import parse_fault
 
 if TYPE_CHECKING:
     from ..testing.kit import Kit
 
+T = TypeVar("T")
 Texts = list[str] | None
 
 
@@ -31,7 +33,7 @@ def _each(name: str, metavar: str, help_text: str) -> Any:
 
 
 def check(
-    command: Annotated[list[str], typer.Argument(metavar="-- COMMAND", help="The test. Exit code 0 is a pass.")],
+    command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The test, after --. Exit code 0 is a pass.")],
     programs: Annotated[
         Texts, _each("--run", "LINE", "A program that runs beside the test, and is killed and restarted by faults.")
     ] = None,
@@ -68,10 +70,13 @@ def check(
         kinds: dict[str, Any] = {"only": only, "skip": skip, "also": also, "clients": clients, "inputs": inputs}
         given = {name: value for name, value in kinds.items() if value}
         options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, **given)
-        wanted, templates = parse_topics(topics or ()), parse_variables(variables or ())
+        wanted = _parsed(parse_topics, topics, "--topic", "orders partitions=3")
+        templates = _parsed(parse_variables, variables, "--env", "KAFKA_BROKERS")
         for rule in trial:
             check_rule(rule)
-        kit = Kit(brokers=brokers, settings=parse_settings(settings or ()), spare=False)
+        kit = Kit(
+            brokers=brokers, settings=_parsed(parse_settings, settings, "--setting", "num.partitions=3"), spare=False
+        )
     except ValueError as error:
         fail(str(error), code=2)
     if any(rule.action.kind == "kill" for rule in trial) and not programs:
@@ -83,7 +88,17 @@ def check(
     raise typer.Exit(CHECK_FAILED if has_failed else 0)
 
 
-def _prepare(kit: Kit, topics: list[Any], variables: dict[str, str]) -> None:
+def _parsed(parse: Callable[[list[str]], T], texts: Texts, option: str, example: str) -> T:
+    """The messages of these parsers speak of pytest's configuration file."""
+    for text in texts or ():
+        try:
+            parse([text])
+        except ValueError:
+            raise ValueError(f'{text!r} is not valid; write something like {option} "{example}"') from None
+    return parse(texts or [])
+
+
+def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:
     kit._variables = variables
     for topic in topics:
         kit.topic(topic.name, topic.partitions, replicas=topic.replicas, settings=topic.settings)

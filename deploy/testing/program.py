@@ -220,7 +220,11 @@ class Program:
         is_crash = self._is_wanted and code != 0 and not is_fault
         how = f"exit code {code}" if code >= 0 else f"signal {-code}"
         if not self._is_closed:
-            event = "killed by a fault" if is_fault else f"{'crashed' if is_crash else 'ended'} with {how}"
+            event = (
+                "killed by a fault"
+                if is_fault
+                else f"{'crashed' if is_crash and not self._is_awaited else 'ended'} with {how}"
+            )
             self._output.write(f"[klamm: {event}]\n".encode())
         if is_crash:
             self._count_crash(how, after_fault=self._fault_hits() != hits_at_start)

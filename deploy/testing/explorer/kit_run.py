@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import math
 import threading
-from typing import Literal
+from typing import Final, Literal
 
 from ...control.fault import Fault
+from ...machine.polling import monotonic
 from ..bad_record import BadRecord
 from ..kit import Kit
 from ..program import ProgramError
 from .trial import Cause, Run, Trial, family_of
+
+_THREAD_GRACE_SECONDS: Final = {"refusal": 0.0, "bad_record": 10.0}
+"""How long waits go on after a thread has died. After a refusal, the run is excused whatever comes of it."""
 
 
 class KitRun:
@@ -21,7 +25,7 @@ class KitRun:
         self._patience_s = patience_s
         self._kit: Kit | None = None
         self._faults: dict[Cause, Fault] = {}
-        self._thread_errors: list[str] = []
+        self._thread_errors: list[tuple[float, str]] = []
         self._excepthook = threading.excepthook
         self._run = Run()
 
@@ -66,13 +70,17 @@ class KitRun:
         return self._run
 
     def _note_thread_error(self, error: threading.ExceptHookArgs) -> None:
-        self._thread_errors.append(f"{error.exc_type.__name__}: {error.exc_value}")
+        self._thread_errors.append((monotonic(), f"{error.exc_type.__name__}: {error.exc_value}"))
         self._excepthook(error)
 
     def _check_threads(self) -> None:
-        """A service in a thread may give up after a refusal. To wait for it would only spend the budget."""
-        if self._thread_errors and any(family_of(cause) == "refusal" for cause in self._trial):
-            raise ProgramError(f"a thread has ended with {self._thread_errors[0]}")
+        """Ends the wait for a service whose thread has died."""
+        __tracebackhide__ = True
+        grace_s = min(
+            (_THREAD_GRACE_SECONDS.get(family_of(cause), math.inf) for cause in self._trial), default=math.inf
+        )
+        if self._thread_errors and monotonic() - self._thread_errors[0][0] >= grace_s:
+            raise ProgramError(f"a thread has ended with {self._thread_errors[0][1]}")
 
 
 def _state_of_programs(kit: Kit) -> Literal["none", "finished", "running"]:

@@ -32,7 +32,10 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
         ]
     lines += ["Smallest cause:", *(f"    {spell(cause)}" for cause in finding.cause)]
     timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
-    return [*lines, f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}"]
+    lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
+    if any(family_of(cause) == "bad_record" for cause in finding.cause):
+        lines.append("If your program can never get such a record, skip the kind bad_record.")
+    return lines
 
 
 def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
@@ -53,11 +56,14 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
         lines.append(f"Hit no request: {_by_family(unfired)}.")
     if exploration.left_out:
         lines.append(f"Left out, because the budget was spent: {_by_family(exploration.left_out)}.")
-    lines += [
-        f"Not counted: {_spelled(trial, spell)} gave {headline(run)!r}, but {excuse}."
-        for trial, run in runs
-        if (excuse := excuse_for(run))
-    ]
+    excused: dict[str, list[tuple[Trial, Run]]] = {}
+    for trial, run in runs:
+        if excuse := excuse_for(run):
+            excused.setdefault(excuse, []).append((trial, run))
+    for excuse, each in excused.items():
+        trial, run = each[0]
+        lines.append(f"Not counted: {count_of(len(each), 'failure')}, because {excuse}. The first:")
+        lines.append(f"    {_spelled(trial, spell)} -> {headline(run)}")
     return [*lines, *(exploration.notes if exploration.finding is None else ())]
 
 
