@@ -104,7 +104,7 @@ def _row(run: Sequence[SeenRequest], start: float) -> tuple[str, ...]:
     first, last = run[0], run[-1]
     words = [last.api, *_subjects(run)]
     if len(run) > 1:
-        words.append(f"({len(run)} times)")
+        words.append(f"({len(run)} requests)")
     results = [last.error, None if last.acks == 0 and last.outcome == "unanswered" else _OUTCOMES.get(last.outcome)]
     seconds = max((each.answered or 0) - each.began for each in run)
     if seconds >= _NOTABLE_SECONDS and (last.api != "Fetch" or last.fault):  # a fetch waits for records

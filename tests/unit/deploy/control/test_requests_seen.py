@@ -72,7 +72,7 @@ def test_the_timeline_tells_what_happened() -> None:
         "  0.200       1  shop    JoinGroup group=billing -> took 3.0 s",
         "  3.300       1  shop    Fetch orders-0 3 records at 0",
         "  3.400       1  shop    Produce invoices-0 1 record at 0 -> response lost <== lose_response()",
-        "  3.500       1  shop    Produce invoices-0 2 records at 1 (2 times)",
+        "  3.500       1  shop    Produce invoices-0 2 records at 1 (2 requests)",
         "  3.800       1  shop    OffsetCommit group=billing orders-0 at 3 -> NOT_COORDINATOR",
         "  3.900       1  shop    EndTxn id=t commit -> not answered yet",
         "Not shown: empty fetches, heartbeats and lookups: 4",
