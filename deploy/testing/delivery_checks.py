@@ -19,10 +19,12 @@ class DeliveryError(AssertionError):
 
     __module__ = "klamm.testing"  # shorter in reports
 
-    def __init__(self, message: str, *, only_lost: bool = False) -> None:
+    def __init__(self, message: str, *, only_lost: bool = False, only_surplus: bool = False) -> None:
         super().__init__(message)
         self.only_lost = only_lost
         """Results are missing, and there is none that should not be there."""
+        self.only_surplus = only_surplus
+        """There are results that should not be there, and none is missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,7 @@ def check_counts(sources: Side, results: Side, *, may_repeat: bool) -> None:
         share = _LINES_MAX // sum(1 for lines in kinds.values() if lines)
         shown = [line for lines in kinds.values() for line in lines[:share]]
         shown.append(f"{sources.plural}: {len(wanted)}, {results.plural}: {len(results.items)}; {totals}")
-        raise DeliveryError("\n".join(shown), only_lost=not doubled and not unexpected)
+        raise DeliveryError("\n".join(shown), only_lost=not doubled and not unexpected, only_surplus=not lost)
 
 
 def check_order(sources: Side | None, results: Side) -> None:

@@ -97,6 +97,8 @@ class _ItemRunner:
 
 def _failure_of(error: BaseException, test_name: str) -> Failure:
     kind = _kind_of(error, test_name)
+    if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
+        error = error.__cause__  # what `wait_until` has waited for says more than that it has
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
     return Failure(kind, str(error) if is_plain else f"{type(error).__name__}: {error}")
 
@@ -107,7 +109,7 @@ def _kind_of(error: BaseException, test_name: str) -> FailureKind:
     if isinstance(error, AssertionError | pytest.fail.Exception):
         return "assertion"
     if isinstance(error, TimeoutError):
-        return "timeout"
+        return "surplus" if isinstance(error.__cause__, DeliveryError) and error.__cause__.only_surplus else "timeout"
     if isinstance(error, ProgramError):
         return "crash"
     # A service that runs in the test's thread raises through the test, from a function of its own.

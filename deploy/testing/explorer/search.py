@@ -130,7 +130,7 @@ def _has_failed(run: Run) -> bool:
 
 
 def _is_timeout(run: Run) -> bool:
-    return run.failure is not None and run.failure.kind == "timeout"
+    return run.failure is not None and run.failure.kind in ("timeout", "surplus")
 
 
 def _smaller(trial: Trial) -> Iterator[Trial]:

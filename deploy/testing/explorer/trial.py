@@ -16,9 +16,10 @@ Trial = tuple[Cause, ...]
 REFUSAL: Final = "UNKNOWN_SERVER_ERROR"
 """An error that clients do not retry, and that does not blame the record."""
 
-FailureKind = Literal["assertion", "lost", "timeout", "crash", "test_error", "unknown"]
-"""`lost`: a check of the kit misses results. `crash`: the program ended or raised an error. `test_error`: the test's
-own code raised one. `unknown`: only an exit code is known."""
+FailureKind = Literal["assertion", "lost", "timeout", "surplus", "crash", "test_error", "unknown"]
+"""`lost`: a check of the kit misses results. `surplus`: a wait for such a check timed out with all results there, and
+more. `crash`: the program ended or raised an error. `test_error`: the test's own code raised one.
+`unknown`: only an exit code is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +72,7 @@ def excuse_for(run: Run) -> str | None:
     if run.failure is None:
         return None
     families = {family_of(cause) for cause in run.fired}
-    if "bad_record" in families and run.failure.kind in ("assertion", "test_error") and not run.had_crash:
+    if "bad_record" in families and run.failure.kind in ("assertion", "surplus", "test_error") and not run.had_crash:
         return "the program neither crashed nor got stuck, and the test does not expect the bad record"
     if "refusal" in families and (run.had_crash or run.failure.kind in ("crash", "test_error")):
         return "the program noticed the refusal and gave up"
