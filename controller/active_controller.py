@@ -41,6 +41,7 @@ from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from .decisions import decision_version
 from .decisions.features import update_problem
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
+from .decisions.reassignment import is_target_damaged
 from .decisions.security import SECRET_BYTES
 from .history_check import HistoryCheck
 from .mutation_quota import FREE, MutationQuota
@@ -286,9 +287,7 @@ class ActiveController:
             command.alter_partition_reassignments.keeps_last_copies = True
             damaged = self._damaged_replicas() if command.decision_version >= decision_version.LOGS_COMPARED else ()
             for entry in command.alter_partition_reassignments.partitions:
-                entry.is_target_damaged = all(
-                    (entry.topic, entry.partition, each) in damaged for each in entry.replicas
-                )
+                entry.is_target_damaged = is_target_damaged(self._machine.image, entry, damaged)
         elif kind == "alter_scram_credentials":
             command.alter_scram_credentials.proposed_secret = secrets.token_bytes(SECRET_BYTES)
 

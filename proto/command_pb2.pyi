@@ -98,6 +98,7 @@ class Command(_message.Message):
     REPLICA_CONFLICT_FIELD_NUMBER: _builtins.int
     ELECT_BY_LOGS_FIELD_NUMBER: _builtins.int
     DEPOSE_LEADERS_FIELD_NUMBER: _builtins.int
+    COMPLETE_REASSIGNMENTS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes, chosen by who asks; the same id is carried out once"""
     time_ms: _builtins.int
@@ -171,6 +172,8 @@ class Command(_message.Message):
     def elect_by_logs(self) -> Global___ElectByLogsCommand: ...
     @_builtins.property
     def depose_leaders(self) -> Global___DeposeLeadersCommand: ...
+    @_builtins.property
+    def complete_reassignments(self) -> Global___CompleteReassignmentsCommand: ...
     def __init__(
         self,
         *,
@@ -209,12 +212,13 @@ class Command(_message.Message):
         replica_conflict: Global___ReplicaConflictCommand | None = ...,
         elect_by_logs: Global___ElectByLogsCommand | None = ...,
         depose_leaders: Global___DeposeLeadersCommand | None = ...,
+        complete_reassignments: Global___CompleteReassignmentsCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "command", b"command", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders", "complete_reassignments"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -1818,7 +1822,9 @@ class ReassignablePartition(_message.Message):
     cancel: _builtins.bool
     """take back the reassignment under way"""
     is_target_damaged: _builtins.bool
-    """set by the active controller: each of `replicas` has reported damage"""
+    """Set by the active controller: each of `replicas` has reported damage. For a cancellation: one of the replicas that
+    would be left has, and so has each of them that is in sync.
+    """
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
@@ -1867,6 +1873,62 @@ class AlterPartitionReassignmentsCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AlterPartitionReassignmentsCommand: _TypeAlias = AlterPartitionReassignmentsCommand  # noqa: Y015
+
+@_typing.final
+class WholeReplica(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    PARTITION_EPOCH_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    partition_epoch: _builtins.int
+    """a newer one makes this void"""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        partition_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WholeReplica: _TypeAlias = WholeReplica  # noqa: Y015
+
+@_typing.final
+class CompleteReassignmentsCommand(_message.Message):
+    """The sender is a target of these reassignments, and its logs are whole: the replicas that are to be removed may go.
+    The answer is in the metadata. Only from metadata.version 28 on.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    broker_epoch: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___WholeReplica]: ...
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        broker_epoch: _builtins.int = ...,
+        partitions: _abc.Iterable[Global___WholeReplica] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CompleteReassignmentsCommand: _TypeAlias = CompleteReassignmentsCommand  # noqa: Y015
 
 @_typing.final
 class AlterPartitionReassignmentsResult(_message.Message):

@@ -164,6 +164,8 @@ class Conflicts:
         """A precaution is not worth a lasting notice: any failover after a restart may leave one."""
         try:
             entries = await self._folders.entries()
+            if any(each.reason is SetAsideReason.PRECAUTION for each in entries):
+                await self._folders.trim()
         except KafkaStorageError as error:
             logger.error("set_aside_not_listed error=%s", error)
             return

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from random import Random
 from typing import Final, TypeVar
 
@@ -34,6 +35,7 @@ from .namesakes import WrongTopicIdError, check_namesake, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
+from .repair.move_checks import MoveChecks
 from .repair.repairs import Repairs
 from .rules.isr import IsrProposal
 from .rules.replication_quota import ReplicationQuota
@@ -132,6 +134,14 @@ class Partitions:
             random=random,
             on_ended=self._ended,
         )
+        self._move_checks = MoveChecks(
+            broker_id=broker_id,
+            broker_epoch=broker_epoch,
+            image=lambda: self._image,
+            submit=submit,
+            random=random,
+            on_ended=self._ended,
+        )
         self._fetchers = Fetchers(
             broker_id=broker_id,
             broker_epoch=broker_epoch,
@@ -170,6 +180,7 @@ class Partitions:
             ("replica-failure-sender", self._failure_sender.run),
             ("replica-conflict-sender", self.conflicts.sender.run),
             ("replica-set-aside", self.conflicts.run),
+            ("move-check-sender", self._move_checks.sender.run),
             ("replica-tick", self._tick),
         ):
             task = asyncio.create_task(work(), name=name)
@@ -185,6 +196,7 @@ class Partitions:
         """Stops leading and following, and answers every waiting request."""
         tasks = [*self._tasks, *self._flushes.values()]
         await end_tasks(*tasks)
+        await self._move_checks.shutdown()
         await self.repairs.shutdown()
         await self._fetchers.shutdown()
         for partition in self.by_key.values():
@@ -390,7 +402,7 @@ class Partitions:
                 self._take_quotas(new)
             self._is_new_history = old.end_offset < new.recovery.offset
             await self._one_by_one(self._remove_deleted, local.to_remove_deleted)
-            await self._one_by_one(self._remove_reassigned, local.to_remove_reassigned)
+            await self._one_by_one(partial(self._remove_reassigned, old), local.to_remove_reassigned)
             self._count_isr_changes(old, local.to_lead)
             await self._one_by_one(self._apply, local.to_lead)
             await self._one_by_one(self._apply, local.to_follow)
@@ -460,6 +472,7 @@ class Partitions:
         try:
             partition = self._partition_for(local)
             partition.guard.controllers_decide = self._image.metadata_version >= LOGS_COMPARED_LEVEL
+            self._move_checks.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
                 partition.lead(local.partition, self.clock.monotonic_ms())
@@ -538,10 +551,12 @@ class Partitions:
     def _remove_deleted(self, local: LocalPartition) -> None:
         self._remove(local, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
-    def _remove_reassigned(self, local: LocalPartition) -> None:
-        self._remove(local, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    def _remove_reassigned(self, old: MetadataImage, local: LocalPartition) -> None:
+        before = old.partition(local.topic.topic_id, local.partition.partition)
+        is_cancelled = before is not None and self.broker_id in before.adding_replicas
+        self._remove(local, ErrorCode.NOT_LEADER_OR_FOLLOWER, is_cancelled=is_cancelled)
 
-    def _remove(self, local: LocalPartition, error: ErrorCode) -> None:
+    def _remove(self, local: LocalPartition, error: ErrorCode, *, is_cancelled: bool = False) -> None:
         topic_id_partition = local.topic_id_partition
         self._roleless.pop(topic_id_partition, None)
         self.leaderless.removed((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
@@ -554,6 +569,7 @@ class Partitions:
             del self.by_name[name]
         self._fetchers.unfollow(partition)
         partition.close(error)
+        self._move_checks.removed(partition)
         self.problems.replica_removed(*name)
         self.conflicts.replica_removed(partition.log.topic_partition)
         try:
@@ -563,6 +579,10 @@ class Partitions:
             # Whoever moves a replica means to move its records, not to lose those that no other replica has (rule 36).
             elif partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 self._log_manager.set_aside(topic_id_partition, SetAsideReason.CONFLICT)
+                self.conflicts.folders_changed()
+            # No replica that stays has checked its log for a cancellation (rule 39).
+            elif is_cancelled and self._log_manager.set_aside_folders.may_keep(partition.log):
+                self._log_manager.set_aside(topic_id_partition, SetAsideReason.PRECAUTION)
                 self.conflicts.folders_changed()
             else:
                 self._log_manager.delete(topic_id_partition)

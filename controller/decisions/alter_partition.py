@@ -1,8 +1,8 @@
 """A partition leader asks for a new ISR (KIP-497). The checks, and their order, are those of Kafka's
 ReplicationControlManager.
 
-Each partition gets its own result. If the last replica of a reassignment joins the ISR here, the reassignment is
-completed here (KIP-455). If a leader is in controlled shutdown and no other replica could take over, the first replica
+Each partition gets its own result. If the last replica of a reassignment joins the ISR here, that may complete the
+reassignment (KIP-455). If a leader is in controlled shutdown and no other replica could take over, the first replica
 that joins the ISR becomes leader at once, and the old leader leaves the ISR.
 """
 

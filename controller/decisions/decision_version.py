@@ -47,7 +47,7 @@ WORKERS_KNOWN: Final = 8
 
 LOGS_COMPARED: Final = 9
 """A restarted replica is elected only after the logs were compared. Partitions remember unclean elections, and
-conflicts between their replicas."""
+conflicts between their replicas. A reassignment removes replicas only when one that stays has said that it is whole."""
 
 CURRENT: Final = 9
 

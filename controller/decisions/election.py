@@ -150,6 +150,7 @@ class PartitionChange:
     deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
     comparison: command_pb2.LogElection | None = None  # what `isr` comes from
     imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
+    has_whole_target: bool = False  # a target of the reassignment has said that its log is whole
 
     def build(self) -> PartitionImage | None:
         """Returns the partition after the change, with its new epochs; None if nothing changes."""
@@ -167,11 +168,12 @@ class PartitionChange:
         )
         if self.lost:
             target.isr = tuple(member for member in target.isr if member not in self.lost)
-        target.complete_reassignment()
+        may_remove = self._may_remove(target)
+        target.complete_reassignment(may_remove)
         self._set_elr(target)
         self._elect(target)
         if self.version >= REASSIGNMENTS_ENDED_BY_ELECTIONS:
-            target.complete_reassignment()
+            target.complete_reassignment(may_remove)
         last_known_leader = self._next_last_known_leader(target)
         empty_replicas = tuple(
             replica for replica in target.replicas if self._is_empty(replica) and replica not in target.isr
@@ -207,6 +209,12 @@ class PartitionChange:
             conflicting_replicas=target.conflicting_replicas,
             evidence=target.evidence,
         )
+
+    def _may_remove(self, target: _Target) -> bool:
+        """A replica in sync may be damaged, and one that is to be removed may have the only whole copy (rule 39)."""
+        if self.has_whole_target or self.version < LOGS_COMPARED:
+            return True
+        return not all(replica in self.live.reporting for replica in target.target_replicas)  # an older one cannot say
 
     def _set_evidence(self, target: _Target) -> None:
         """Keeps what the next comparison of logs needs. An unclean election makes all of it void."""
@@ -366,10 +374,12 @@ class _Target:
             self.isr = (leader,)  # alone, because no other replica is known to agree with it
             self.leader_recovery_state = LeaderRecoveryState.RECOVERING
 
-    def complete_reassignment(self) -> None:
+    def complete_reassignment(self, may_remove: bool) -> None:
         """Completes the reassignment if every target replica is in the ISR (KIP-455)."""
         if not self.adding_replicas and not self.removing_replicas:
             self.target_replicas = ()
+            return
+        if self.removing_replicas and not may_remove:
             return
         isr = tuple(member for member in self.isr if member not in self.removing_replicas)
         if isr and set(self.target_replicas) <= set(isr):

@@ -8,9 +8,15 @@ A reassignment is complete when every target replica is in the ISR. That may be 
 brings in the last one, or with an election that leaves a target replica alone in the ISR (`election.py`). A new request
 during a reassignment changes the target. A replica that was being added and is no longer wanted is kept as one to be
 removed until the new target is in sync, because it may hold the only copy.
+
+A replica in sync may be damaged, though. So a reassignment that removes replicas also waits until a target replica says
+that its log is whole (rule 39, broker/replication/repair/move_checks.py). A cancellation does not wait: it is refused
+if damage is known, and the replicas that it removes set their logs aside.
 """
 
 from __future__ import annotations
+
+from collections.abc import Container
 
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.partition import broker_ids
@@ -21,8 +27,9 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .assignments import replicas_error
-from .decision_version import EMPTY_REPLICAS_REMEMBERED
-from .election import Election, LiveBrokers, PartitionChange, TopicRules
+from .brokers import broker_epoch_error
+from .decision_version import EMPTY_REPLICAS_REMEMBERED, LOGS_COMPARED
+from .election import Election, LiveBrokers, PartitionChange, TopicRules, named_partitions
 from .limits import ENTRIES_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
@@ -47,6 +54,28 @@ def decide_alter_partition_reassignments(
         )
     result = command_pb2.AlterPartitionReassignmentsResult(partitions=outcomes)
     return ControllerResult(tuple(reassignment.records), CommandResponse(alter_partition_reassignments=result))
+
+
+def decide_complete_reassignments(
+    image: MetadataImage, command: command_pb2.CompleteReassignmentsCommand, version: int
+) -> ControllerResult:
+    """Completes the reassignments that have only waited for a whole target. The metadata tell the sender."""
+    if version < LOGS_COMPARED:
+        message = "the metadata have an older version; raise it first: klamm features upgrade"
+        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
+    error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
+    if error is not None:
+        return refused(error.error_code, error.message)
+    if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
+        return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
+    live, rules = LiveBrokers.of(image), TopicRules(image)
+    records: list[MetadataRecord] = []
+    for topic, partition, entry in named_partitions(image, command.partitions):
+        if entry.partition_epoch == partition.partition_epoch and command.broker_id in partition.target_replicas:
+            changed = PartitionChange(partition, live, rules.of(topic.name), version, has_whole_target=True).build()
+            if changed is not None:
+                records.append(changed.to_record())
+    return ControllerResult(tuple(records), CommandResponse())
 
 
 class _Reassignment:
@@ -107,11 +136,7 @@ class _Reassignment:
         # Their order is kept, so that a later cancellation restores it.
         removing = tuple(replica for replica in partition.replicas if replica not in target)
         if removing and entry.is_target_damaged:
-            return ItemError(
-                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-                f"Only damaged replicas of {entry.topic}:{entry.partition} would be left. Try again when "
-                "`klamm status` shows that they are repaired.",
-            )
+            return _only_damaged(entry)
         replicas = (*target, *removing)
         newcomers = frozenset(target).difference(partition.replicas)
         return PartitionChange(
@@ -133,6 +158,8 @@ class _Reassignment:
             return ItemError(ErrorCode.INVALID_REQUEST, "a cancellation names no replicas")
         if not partition.reassigning:
             return ItemError.of(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
+        if partition.adding_replicas and entry.is_target_damaged:
+            return _only_damaged(entry)
         original = _original_replicas(partition)
         isr = tuple(member for member in partition.isr if member in original)
         eligible = isr or partition.eligible_leader_replicas
@@ -158,6 +185,32 @@ class _Reassignment:
             removing_replicas=(),
             target_replicas=(),
         )
+
+
+def is_target_damaged(
+    image: MetadataImage, entry: command_pb2.ReassignablePartition, damaged: Container[tuple[str, int, int]]
+) -> bool:
+    """True if the request would leave only damaged replicas. `damaged` has topic, partition and broker of those."""
+
+    def is_damaged(replica: int) -> bool:
+        return (entry.topic, entry.partition, replica) in damaged
+
+    if not entry.cancel:
+        return all(map(is_damaged, entry.replicas))
+    topic = image.topics.get(entry.topic)
+    if topic is None or not 0 <= entry.partition < len(topic.partitions):
+        return False
+    partition = topic.partitions[entry.partition]
+    left = _original_replicas(partition)
+    return any(map(is_damaged, left)) and all(is_damaged(replica) for replica in left if replica in partition.isr)
+
+
+def _only_damaged(entry: command_pb2.ReassignablePartition) -> ItemError:
+    return ItemError(
+        ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+        f"Only damaged replicas of {entry.topic}:{entry.partition} would be left. Try again when "
+        "`klamm status` shows that they are repaired.",
+    )
 
 
 def _original_replicas(partition: PartitionImage) -> tuple[BrokerId, ...]:

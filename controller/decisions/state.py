@@ -40,7 +40,7 @@ from .features import decide_update_features
 from .limits import COMMAND_BYTES_MAX, REQUEST_ID_LENGTH_MAX
 from .log_elections import decide_depose_leaders, decide_elect_by_logs
 from .partitions import decide_create_partitions
-from .reassignment import decide_alter_partition_reassignments
+from .reassignment import decide_alter_partition_reassignments, decide_complete_reassignments
 from .remembered_responses import RememberedResponses
 from .replica_conflict import decide_replica_conflict
 from .replica_failed import decide_replica_failed
@@ -102,6 +102,9 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     ),
     "replica_conflict": lambda image, command: decide_replica_conflict(
         image, command.replica_conflict, command.decision_version
+    ),
+    "complete_reassignments": lambda image, command: decide_complete_reassignments(
+        image, command.complete_reassignments, command.decision_version
     ),
     "elect_by_logs": lambda image, command: decide_elect_by_logs(
         image, command.elect_by_logs, command.decision_version

@@ -83,6 +83,7 @@ COMMANDS_OF_BROKERS: Final = frozenset(
         "allocate_producer_ids",
         "replica_failed",
         "replica_conflict",
+        "complete_reassignments",
     }
 )
 """A broker sends these for itself, and names itself in them."""

@@ -160,6 +160,8 @@ def test_what_kafka_python_asks_of_logs_producers_and_controllers(
     leader = kafka_python.describe_topics([name])[0]["partitions"][0]["leader_id"]
     kafka_python.alter_partition_reassignments({partition: [leader]})
     wait_until_known_everywhere(cluster)
+    cluster.wait_until(lambda: partition not in kafka_python.list_partition_reassignments(), what="the move to end")
+    wait_until_known_everywhere(cluster)
     [described] = kafka_python.describe_topic_partitions([name])["topics"]
     assert described["partitions"][0]["replica_nodes"] == [leader]
 

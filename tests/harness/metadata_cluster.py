@@ -277,6 +277,15 @@ class MetadataCluster:
         response = self.run(alter_partition_reassignments=command).response
         return response.alter_partition_reassignments.partitions[0]
 
+    def say_whole(self, topic: str, number: int, sender: int, *, epochs_ago: int = 0) -> None:
+        """A replica says that its log is whole, so that a reassignment may remove others."""
+        partition = self.partition(topic, number)
+        entry = pb.WholeReplica(
+            topic_id=partition.topic_id.bytes, partition=number, partition_epoch=partition.partition_epoch - epochs_ago
+        )
+        command = pb.CompleteReassignmentsCommand(broker_id=sender, broker_epoch=self.epoch(sender), partitions=[entry])
+        assert not self.run(complete_reassignments=command).response.error_code
+
     def delete_topic(self, name: str = "", topic_id: UUID | None = None) -> pb.TopicOutcome:
         reference = pb.TopicReference(name=name, topic_id=b"" if topic_id is None else topic_id.bytes)
         command = pb.DeleteTopicsCommand(topics=[reference])

@@ -44,7 +44,7 @@ class SetAsideReason(StrEnum):
     """Why records were set aside, in the words that users see."""
 
     UNCLEAN_ELECTION = "unclean election"  # a copy; the leader of such an election lacked them
-    PRECAUTION = "precaution"  # a copy; nothing says that they were committed, or still wanted
+    PRECAUTION = "precaution"  # a copy, or the log of a cancelled move; nothing says that they are still wanted
     CONFLICT = "conflict"  # a whole log, which was in conflict with its leader when the replica was moved away
     STRAY = "stray"  # a whole log, of a topic id that the cluster does not know, or of a replica that has moved
 
@@ -146,6 +146,19 @@ class SetAsideFolders:
         return sorted(offset for offset in map(offset_named, stems) if offset is not None)
 
     # -- setting aside
+
+    def may_keep(self, log: PartitionLog) -> bool:
+        """True if this log has records, and there is room to keep all of it as a precaution. Then call `trim`."""
+        return 0 < log.size_bytes <= self._bytes_max and not self._disk.gauge.refuses_copies
+
+    async def trim(self) -> None:
+        """Drops the oldest precautions that pass the bound. :raises KafkaStorageError: the disk failed."""
+        async with self._lock:
+            try:
+                for entry in self._to_drop(await self._load(), 0) or ():
+                    await self._remove(entry, makes_room=True)
+            except OSError as error:
+                raise KafkaStorageError(f"cannot make room in {self._folder}: {error}") from error
 
     def renamed(self, log: PartitionLog, unique: str, reason: SetAsideReason) -> SetAside:
         """Describes a whole log whose folder has just got the name of a stray."""

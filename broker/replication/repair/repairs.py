@@ -229,6 +229,11 @@ class Repairs:
 
     # -- the status
 
+    def _is_target(self, partition: Partition) -> bool:
+        """True if this replica is to stay in a move that takes others away."""
+        found = self._image().partition(partition.topic_id_partition.topic_id, partition.key[1])
+        return found is not None and bool(found.removing_replicas) and self._broker_id in found.target_replicas
+
     def _report(self, partition: Partition, running: _Running) -> None:
         if partition.closed is not None:
             return
@@ -236,11 +241,12 @@ class Repairs:
         ranges = damage.ranges
         lost = [each for each in ranges if each in damage.unrepairable]
         waiting = [each for each in ranges if each not in damage.unrepairable]
+        move = " A move of the partition waits until a replica that stays is whole." * self._is_target(partition)
         if lost:
             message = (
                 f"{_described(lost)}, and no other replica has a whole copy. Consumers stop there. Stop the "
                 "broker and put back a copy of the segment, or "
-                f"accept the loss with `klamm partitions give-up-damaged {name[0]} {name[1]}`."
+                f"accept the loss with `klamm partitions give-up-damaged {name[0]} {name[1]}`.{move}"
             )
             problems.report(
                 *name,
@@ -258,7 +264,7 @@ class Repairs:
         else:
             what_next = "It is being repaired."
         if waiting:
-            message = f"{_described(waiting)}. {what_next}"
+            message = f"{_described(waiting)}. {what_next}{move}"
             first, end = waiting[0].first_offset, waiting[0].end_offset
             problems.report(*name, ProblemKind.DAMAGED, message, first_offset=first, end_offset=end)
         elif damage and not lost:

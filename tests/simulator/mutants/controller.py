@@ -152,6 +152,7 @@ MUTANTS: Final = (
             rewrite(
                 _Target,
                 "complete_reassignment",
+                ("self.removing_replicas and not may_remove", "False"),
                 (
                     "isr = tuple(member for member in self.isr if member not in self.removing_replicas)",
                     "isr = self.target_replicas",

@@ -126,6 +126,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "allocate_producer_ids",
         "replica_failed",
         "replica_conflict",
+        "complete_reassignments",
     }
     assert listed | own == {field.name for field in pb.Command.DESCRIPTOR.oneofs_by_name["command"].fields}
     image = image_with(Operation.ALL, ResourceType.TOPIC, "*")

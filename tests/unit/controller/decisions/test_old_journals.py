@@ -39,6 +39,7 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
         "update_features",
         "set_broker_maintenance",
         "replica_conflict",
+        "complete_reassignments",
         "elect_by_logs",
         "depose_leaders",
         # Changes of the quorum itself, which are never in the metadata log.

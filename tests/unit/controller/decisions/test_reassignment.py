@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import MetadataCluster, cluster_of
+from klamm.controller.decisions.decision_version import LOGS_COMPARED
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 
@@ -25,8 +26,8 @@ def test_a_partition_moves_when_the_last_target_replica_is_in_sync() -> None:
     assert partition.replication_factor == 2
     cluster.alter_isr("a", 0, [1, 2, 3])
     assert cluster.partition("a").reassigning
-    outcome = cluster.alter_isr("a", 0, [1, 2, 3, 4])
-    assert outcome.error_code == ErrorCode.NEW_LEADER_ELECTED
+    assert not cluster.alter_isr("a", 0, [1, 2, 3, 4]).error_code
+    cluster.say_whole("a", 0, 4)
     partition = cluster.partition("a")
     assert (partition.replicas, partition.isr, partition.leader) == ((3, 4), (3, 4), 3)
     assert not partition.reassigning
@@ -38,9 +39,30 @@ def test_rule_1_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader()
     cluster = four()
     cluster.reassign("a", 0, [1, 3])
     assert cluster.partition("a").leader_epoch == 0
-    outcome = cluster.alter_isr("a", 0, [1, 2, 3])
-    assert (outcome.error_code, outcome.leader, outcome.leader_epoch) == (0, 1, 1)
-    assert cluster.partition("a").replicas == (1, 3)
+    cluster.alter_isr("a", 0, [1, 2, 3])
+    cluster.say_whole("a", 0, 3)
+    partition = cluster.partition("a")
+    assert (partition.replicas, partition.leader, partition.leader_epoch) == ((1, 3), 1, 1)
+
+
+def test_rule_39_replicas_are_removed_only_on_the_current_word_of_a_target() -> None:
+    cluster = four()
+    cluster.reassign("a", 0, [2, 3])
+    cluster.say_whole("a", 0, 2)  # the other target is not in sync
+    cluster.alter_isr("a", 0, [1, 2, 3])
+    cluster.say_whole("a", 0, 1)
+    cluster.say_whole("a", 0, 3, epochs_ago=1)
+    assert cluster.partition("a").removing_replicas == (1,)
+    cluster.say_whole("a", 0, 3)
+    assert cluster.partition("a").replicas == (2, 3)
+
+
+def test_under_an_older_version_the_last_target_in_sync_ends_the_reassignment() -> None:
+    cluster = four()
+    cluster.decision_version = LOGS_COMPARED - 1
+    cluster.reassign("a", 0, [3])
+    assert cluster.alter_isr("a", 0, [1, 2, 3]).error_code == ErrorCode.NEW_LEADER_ELECTED
+    assert cluster.partition("a").replicas == (3,)
 
 
 def test_more_and_fewer_replicas() -> None:
@@ -50,7 +72,8 @@ def test_more_and_fewer_replicas() -> None:
     cluster.alter_isr("a", 0, [1, 2, 3])
     assert cluster.partition("a").replicas == (1, 2, 3)
     assert cluster.partition("a").leader_epoch == 0
-    cluster.reassign("a", 0, [2])  # in sync already: completed at once
+    cluster.reassign("a", 0, [2])  # in sync already
+    cluster.say_whole("a", 0, 2)
     partition = cluster.partition("a")
     assert (partition.replicas, partition.isr, partition.leader) == ((2,), (2,), 2)
     assert partition.eligible_leader_replicas == ()
@@ -91,6 +114,7 @@ def test_asked_anew_the_target_changes_and_what_was_being_added_goes_last() -> N
     cluster.reassign("a", 0, [3])
     cluster.reassign("a", 0, [4])
     cluster.alter_isr("a", 0, [1, 2, 4])
+    cluster.say_whole("a", 0, 4)
     assert cluster.partition("a").replicas == (4,)
 
 
@@ -121,7 +145,6 @@ def test_a_cancellation_that_would_lose_data_is_refused_also_while_its_holder_is
 
 
 def test_an_unclean_election_of_all_that_it_waits_for_ends_a_reassignment() -> None:
-    """The only target replica is alone in the ISR, so no later change would complete the reassignment."""
     cluster = cluster_of(1, 3)
     cluster.create_topic("m", assignments=[[1]])
     cluster.fence(1)
@@ -129,6 +152,7 @@ def test_an_unclean_election_of_all_that_it_waits_for_ends_a_reassignment() -> N
     assert cluster.partition("m").leader is None
     cluster.configure("m", unclean_leader_election_enable="true")
     compare_logs(cluster, {3: 0})
+    cluster.say_whole("m", 0, 3)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 
@@ -140,6 +164,7 @@ def test_a_source_that_dies_during_the_move_ends_it_where_unclean_elections_are_
     assert cluster.partition("m").leader == 1
     cluster.fence(1)
     compare_logs(cluster, {3: 0})
+    cluster.say_whole("m", 0, 3)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 
@@ -165,6 +190,7 @@ def test_an_eligible_leader_that_comes_back_ends_the_reassignment_to_it() -> Non
     cluster.fence(2)
     assert cluster.partition("m").eligible_leader_replicas == (1, 2)
     cluster.unfence(1)
+    cluster.say_whole("m", 0, 1)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (1, (1,), False)
     assert partition.eligible_leader_replicas == ()  # broker 2 is no longer a replica

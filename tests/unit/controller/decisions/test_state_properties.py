@@ -227,6 +227,15 @@ class ControllerCommands(RuleBasedStateMachine):
 
     @precondition(lambda self: self.data)
     @rule(pick=NUMBERS)
+    def say_whole(self, pick: int) -> None:
+        partition, _ = self._pick(pick)
+        if partition.reassigning and set(partition.target_replicas) <= set(partition.isr):
+            topic, number = self._topic_of(pick), partition.partition
+            self._do(lambda: self.cluster.say_whole(topic, number, partition.target_replicas[0]))
+            assert not self.cluster.partition(topic, number).reassigning
+
+    @precondition(lambda self: self.data)
+    @rule(pick=NUMBERS)
     def cancel_reassignment(self, pick: int) -> None:
         partition, _ = self._pick(pick)
         self._do(lambda: self.cluster.reassign(self._topic_of(pick), partition.partition, None))
@@ -264,7 +273,7 @@ class ControllerCommands(RuleBasedStateMachine):
             present.add(key)
             data = self.data.setdefault(key, Data(set(partition.isr)))
             done = partition.reassigning and set(partition.target_replicas) <= set(partition.isr)
-            assert not done, f"a reassignment goes on though all is in sync: {partition}"
+            assert not done or partition.removing_replicas, f"a reassignment goes on though all is in sync: {partition}"
             known = self.leaders.get((key, partition.leader_epoch))
             if partition.leader is not None:
                 assert known in (None, partition.leader), f"two leaders in one epoch: {partition}"

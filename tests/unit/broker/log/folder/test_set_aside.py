@@ -97,6 +97,18 @@ def test_rule_36_at_the_bound_only_precautions_give_way_and_that_is_told() -> No
     assert (folder.entries(), dropped) == ([kept, newer, last], [(older, True)])
 
 
+def test_a_whole_log_that_is_kept_as_a_precaution_counts_towards_the_bound() -> None:
+    too_large = Folder(19 * BATCH_BYTES)
+    assert not too_large.folders.may_keep(too_large.log)
+    folder = Folder(25 * BATCH_BYTES)
+    folder.copy(10, PRECAUTION)
+    folder.clock.advance(1)
+    assert folder.folders.may_keep(folder.log)
+    kept = folder.manager.set_aside(TopicIdPartition(TOPIC_ID, 0), PRECAUTION)
+    run_in_line(folder.folders.trim())
+    assert folder.entries() == [kept]
+
+
 def test_a_copy_does_not_fill_the_disk_and_one_that_fails_leaves_nothing() -> None:
     folder = Folder()
     used = folder.disk.used

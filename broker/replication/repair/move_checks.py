@@ -1,0 +1,138 @@
+"""A move takes replicas away only when one that stays has said that its log is whole (rule 39).
+
+The controllers leave a reassignment open when all its target replicas are in sync. These see that in the metadata:
+
+    this target replica                            says that it is whole
+    was added, and has copied its log in this run  at once, because it has checked every batch as it came
+    was added, and its broker has restarted since  when it has read its log
+    was there before, and none was added           when it has read its log
+    was there before, and another was added        never; that one does
+
+In each case it first waits for the repair of the damage that it knows, which still has the other replicas to copy from.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from ....cluster.features import LOGS_COMPARED_LEVEL
+from ....cluster.image import MetadataImage, PartitionImage
+from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
+from ....proto.errors import KafkaStorageError
+from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....proto.transport.cancellation import end_tasks
+from ...log.scrub import scrub_log
+from ..streams.command_sender import CommandSender, Submit
+
+if TYPE_CHECKING:
+    from ..partition import Partition
+
+logger = logging.getLogger(__name__)
+
+_READS_AT_ONCE: Final = 2
+_LOOK_AGAIN_SECONDS: Final = 0.2
+_READ_AGAIN_SECONDS: Final = 5.0
+
+
+class MoveChecks:
+    """One per broker. `sender.run` is its task."""
+
+    def __init__(
+        self,
+        *,
+        broker_id: BrokerId,
+        broker_epoch: Callable[[], BrokerEpoch],
+        image: Callable[[], MetadataImage],
+        submit: Submit,
+        random: Random,
+        on_ended: Callable[[asyncio.Task[None]], None],
+    ) -> None:
+        """`on_ended` is called with each task that has ended, perhaps because of a bug."""
+        self._broker_id = broker_id
+        self._image = image
+        self._on_ended = on_ended
+        self.sender: Final[CommandSender[Partition]] = CommandSender(
+            self, submit=submit, broker_epoch=broker_epoch, random=random
+        )
+        self._fresh: set[Partition] = set()  # added by the current move, and empty at some time in this run
+        self._checked: set[Partition] = set()  # among those with a task
+        self._tasks: dict[Partition, asyncio.Task[None]] = {}
+        self._slots = asyncio.Semaphore(_READS_AT_ONCE)
+        self._is_stopped = False
+
+    def applied(self, partition: Partition, image: PartitionImage) -> None:
+        """Takes the new state of a replica's partition."""
+        if self._broker_id not in image.adding_replicas:
+            self._fresh.discard(partition)
+        elif partition.log.log_end_offset == 0:
+            self._fresh.add(partition)
+        if not image.removing_replicas or partition in self._tasks or self._is_stopped:
+            return
+        if self._awaited(partition) is not None:
+            task = self._tasks[partition] = asyncio.create_task(self._run(partition), name=f"move-check-{partition}")
+            task.add_done_callback(self._on_ended)
+
+    def removed(self, partition: Partition) -> None:
+        self._fresh.discard(partition)
+
+    async def shutdown(self) -> None:
+        """Ends the work. Returns when no thread reads any more."""
+        self._is_stopped = True
+        await end_tasks(*self._tasks.values())
+
+    def _awaited(self, partition: Partition) -> PartitionImage | None:
+        """The state of the partition, if its move waits for the word of this replica."""
+        image = self._image()
+        found = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
+        if found is None or partition.closed is not None or image.metadata_version < LOGS_COMPARED_LEVEL:
+            return None
+        target = set(found.target_replicas)
+        asked = target.intersection(found.adding_replicas) or target
+        return found if found.removing_replicas and self._broker_id in asked and target <= set(found.isr) else None
+
+    async def _run(self, partition: Partition) -> None:
+        try:
+            while self._awaited(partition) is not None:
+                if partition in self._checked:
+                    self.sender.want(partition)
+                    await asyncio.sleep(_LOOK_AGAIN_SECONDS)
+                elif partition in self._fresh or await self._read(partition):
+                    self._checked.add(partition)
+                else:
+                    await asyncio.sleep(_READ_AGAIN_SECONDS)
+        finally:
+            self._checked.discard(partition)
+            del self._tasks[partition]
+
+    async def _read(self, partition: Partition) -> bool:
+        """Has the log find its damage. False if it was not read to its end."""
+        async with self._slots:
+            if self._awaited(partition) is None:
+                return False
+            logger.info("move_checks_log partition=%s bytes=%d", partition, partition.log.size_bytes)
+            try:
+                await scrub_log(partition.log)
+            except KafkaStorageError as error:
+                logger.warning("log_scrub_failed partition=%s error=%s", partition, error)
+                return False
+        return partition.log.failure is None
+
+    # -- the kind of command; its answer comes with the metadata
+
+    def build(self, replicas: Sequence[Partition], broker_epoch: BrokerEpoch) -> tuple[Command, list[object]]:
+        command = CompleteReassignmentsCommand(broker_id=self._broker_id, broker_epoch=broker_epoch)
+        asked: list[object] = []
+        for partition in replicas:
+            found, log = self._awaited(partition), partition.log
+            if found is not None and partition in self._checked and not log.damage and log.failure is None:
+                topic_id, number = partition.key
+                command.partitions.add(topic_id=topic_id, partition=number, partition_epoch=found.partition_epoch)
+                asked.append(partition)
+        return Command(complete_reassignments=command), asked
+
+    def answered(self, asked: list[object], response: CommandResponse) -> list[Partition]:
+        return []
