@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import os
 import socket
 import ssl
 import uuid
@@ -39,11 +40,11 @@ from ..proto import broker_pb2_grpc, replication_pb2_grpc, transactions_pb2_grpc
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
-from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
+from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId
 from ..proto.operating_system import can_share_held_port
 from ..proto.transport.cancellation import end_tasks
 from ..proto.transport.channels import broker_server, node_server, open_node_port, open_port
-from ..proto.transport.node_network import SocketDirectoryError
+from ..proto.transport.node_network import AWAITED_BROKERS_VARIABLE, SocketDirectoryError
 from ..proto.transport.shielding import shielded
 from ..proto.transport.tls.certificates import Certificates
 from .access.client_warnings import ClientWarnings
@@ -268,12 +269,18 @@ class BrokerServer:
         self._stall_watch.start()
         self._lifecycle.ready_to_unfence()
         await self._workers.wait_until_serving()
+        await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
         kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
         return ServingAt(
             Address(config.listen.host, port),
             {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
             self._log_manager.disk.gauge.is_full,
         )
+
+    async def _await_brokers(self, count: int) -> None:
+        """Whoever starts a new local cluster then need not ask the brokers whether it is ready."""
+        while not all(self._metadata.image.is_active(BrokerId(number + 1)) for number in range(count)):
+            await self._metadata.wait_for(self._metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
 
     def metrics(self) -> Iterator[Family]:
         """All metrics of the broker. There are none before it has registered."""

@@ -199,7 +199,7 @@ class LocalCluster:
     def observer(self) -> ClusterObserver:
         """Asks the nodes about their state, over gRPC."""
         if self._observer is None:
-            # Imported here while the nodes start, because it imports grpc.
+            # Imported here, because it imports grpc, which many tests never need.
             from .machine.cluster_observer import ClusterObserver
 
             self._observer = ClusterObserver(self._layout, self.is_running)
@@ -216,15 +216,16 @@ class LocalCluster:
         if self._closed:
             raise ClusterStateError("this cluster was closed; create a new one")
         takes_part_in_spares = self._own is None
-        is_new = takes_part_in_spares or not self._processes.identities
-        if takes_part_in_spares:
-            self._own = SPARE.take(self._arguments, timeout_s)
+        spare = SPARE.take(self._arguments, timeout_s) if takes_part_in_spares else None
+        wait = wait or self._lacks_settings
         try:
-            self._owned.order()
-            observer = self.observer  # imports grpc, while the launcher imports the modules of the nodes
-            self._owned.await_ready(timeout_s)
-            if wait or self._lacks_settings:
-                await_cluster(self._layout, observer, deadline=monotonic() + timeout_s, is_new=is_new)
+            if spare is not None:
+                self._own, is_whole = spare, bool(spare.layout.brokers)
+            else:
+                is_whole = self._owned.order(as_a_whole=wait)
+                self._owned.await_ready(timeout_s)
+            if wait and not is_whole:
+                await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
             if self._lacks_settings:
                 self._apply_cluster_settings()
             LAUNCHER.import_ahead()
@@ -441,8 +442,9 @@ class LocalCluster:
         return self._known_users
 
     def _forget(self, spec: NodeSpec) -> None:
-        for each in self._layout.in_process_of(spec):
-            self.observer.forget(each.name)
+        if self._observer is not None:
+            for each in self._layout.in_process_of(spec):
+                self._observer.forget(each.name)
 
     def _forget_connections(self) -> None:
         self._users.close()

@@ -13,7 +13,7 @@ import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..proto.transport.node_network import TCP
+from ..proto.transport.node_network import AWAITED_BROKERS_VARIABLE, TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.errors import ClusterStateError
@@ -86,18 +86,26 @@ class OwnedCluster:
             self._control = ControlServer(self.layout.control_socket)
         return self._control
 
-    def order(self) -> None:
-        """Begins to start all nodes that are down, and does not wait."""
+    def order(self, *, as_a_whole: bool) -> bool:
+        """Begins to start all nodes that are down, and does not wait.
+
+        With `as_a_whole`, the brokers of a new cluster are ready only once all are unfenced. Returns True if so.
+        """
+        arguments = self.arguments
+        is_new = self._reaper is None and arguments.data_folder is None and arguments.command is node_command
+        as_a_whole = as_a_whole and is_new and arguments.brokers > 0
         if self._reaper is None:
             LAUNCHER.keep()
             self._use_of_launcher.enter_context(LAUNCHER.use())
-            if self.arguments.command is node_command:
+            if arguments.command is node_command:
                 LAUNCHER.prepare(1, node_environment({}))  # first of all: a new launcher takes longest
             self._start_reaper()
         self.layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.start_control()
         down = [spec for spec in self.layout.nodes if self.processes.state(spec) is ProcessState.DOWN]
-        self._orders = self.processes.order(down) if down else []
+        variables = {AWAITED_BROKERS_VARIABLE: str(arguments.brokers)} if as_a_whole else {}
+        self._orders = self.processes.order(down, variables=variables)
+        return as_a_whole
 
     def await_ready(self, timeout_s: float) -> None:
         """Waits until the nodes of the last `order` are ready. :raises NodeStartError: one did not get ready"""

@@ -93,7 +93,7 @@ class SpareCluster:
             with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:  # nobody needs it yet
                 cluster = OwnedCluster(arguments)
                 on_failure.callback(_discard, cluster)
-                cluster.order()
+                cluster.order(as_a_whole=True)
                 expiry = threading.Timer(UNUSED_SECONDS_MAX, self._expire, [cluster])
                 expiry.name, expiry.daemon = "klamm-spare-cluster", True
                 expiry.start()

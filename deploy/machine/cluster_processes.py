@@ -83,8 +83,10 @@ class ClusterProcesses:
         """
         return self.confirm(self.order(specs, options))
 
-    def order(self, specs: Sequence[NodeSpec], options: Sequence[str] = ()) -> list[NodeOrder]:
-        """The first half of `spawn`, which does not wait for the launcher."""
+    def order(
+        self, specs: Sequence[NodeSpec], options: Sequence[str] = (), variables: Mapping[str, str] | None = None
+    ) -> list[NodeOrder]:
+        """The first half of `spawn`, which does not wait for the launcher. `variables` are added to the environment."""
         for spec in specs:
             if self.state(spec) is not ProcessState.DOWN:
                 raise NodeStateError(f"{spec.name} is already {self.state(spec).value} (pid {self.pid(spec)})")
@@ -101,7 +103,7 @@ class ClusterProcesses:
             spec.config_path.write_text(self._layout.config_text(spec), encoding="utf-8")
         node_sockets.connect(self._layout, specs)
         commands = {spec.process: (spec, [*self._command_of(spec), *options]) for spec in specs}
-        environment = node_environment(self._environment)
+        environment = node_environment({**self._environment, **(variables or {})})
         if self._launcher is not None:
             self._launcher.prepare(sum(can_launch(command) for _, command in commands.values()), environment)
         orders = []

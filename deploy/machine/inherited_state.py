@@ -11,6 +11,7 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
+from ...proto.transport.node_network import AWAITED_BROKERS_VARIABLE
 from .reaper import TOKEN_VARIABLE
 
 _STATUS: Final = (
@@ -19,7 +20,7 @@ _STATUS: Final = (
 )
 _FILES: Final = ("limits", "cgroup", "oom_score_adj", "personality", "coredump_filter")
 _NO_MATTER: Final = frozenset(
-    {TOKEN_VARIABLE, "PYTEST_CURRENT_TEST", "PWD", "OLDPWD", "SHLVL", "_", "COLUMNS", "LINES"}
+    {AWAITED_BROKERS_VARIABLE, TOKEN_VARIABLE, "PYTEST_CURRENT_TEST", "PWD", "OLDPWD", "SHLVL", "_", "COLUMNS", "LINES"}
 )
 """Variables that change often, and that no module reads while it is imported. Each node gets its own values anyway."""
 _DEFAULTS: Final = {"GRPC_VERBOSITY": "ERROR"}

@@ -17,16 +17,13 @@ if TYPE_CHECKING:
 _QUICK_ROUNDS: Final = 10
 
 
-def await_cluster(layout: ClusterLayout, observer: ClusterObserver, *, deadline: float, is_new: bool = False) -> None:
+def await_cluster(layout: ClusterLayout, observer: ClusterObserver, *, deadline: float) -> None:
     """Waits until the quorum has a leader and each broker sees all brokers unfenced.
-
-    In a cluster that `is_new`, unfenced brokers show that there is a leader, so the controllers are not asked.
 
     :raises WaitTimeoutError: this is not the case by the deadline (monotonic clock)
     """
     first = layout.controllers[0]
-    if not (is_new and layout.brokers):
-        _wait(lambda: _has_leader(observer), deadline, f"the controllers to elect a leader; see {first.log_path}")
+    _wait(lambda: _has_leader(observer), deadline, f"the controllers to elect a leader; see {first.log_path}")
     wanted = {spec.node_id for spec in layout.brokers}
     for spec in layout.brokers:
         # Clients can then use any broker as bootstrap server, and new topics are placed on all brokers.

@@ -25,6 +25,8 @@ from ..operating_system import USE_WSL
 if TYPE_CHECKING:
     from .tls.certificates import Certificates
 
+AWAITED_BROKERS_VARIABLE: Final = "KLAMM_AWAITED_BROKERS"
+"""Set to N for the nodes of a new local cluster: a broker then says READY only once brokers 1 to N are unfenced."""
 PATH_BYTES_MAX: Final = 100
 """Linux allows 107 bytes for the path of a socket, macOS 103."""
 _PORT_MAX: Final = 65_535

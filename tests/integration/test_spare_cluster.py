@@ -69,14 +69,16 @@ def _is_gone(cluster: OwnedCluster) -> bool:
 
 
 def test_the_next_cluster_is_the_spare_and_is_as_new(spares: SpareCluster) -> None:
-    spare = _spare_after(spares, 1, testing=True)
-    with LocalCluster(1, 1, testing=True) as cluster, Admin(**cluster.client_settings("klamm")) as admin:
+    spare = _spare_after(spares, 2, testing=True)
+    with LocalCluster(2, 1, testing=True) as cluster, Admin(**cluster.client_settings("klamm")) as admin:
         assert cluster.layout is spare.layout
+        assert [broker.fenced for each in cluster.observer.brokers() for broker in each.brokers] == [False] * 4
         assert not cluster.control.requests()
         assert not admin.list_topics()
         admin.create_topics([NewTopic("orders", 1, 1)])
-        assert cluster.leader_of("orders") == 1
-        cluster.restart(1)
+        assert cluster.leader_of("orders") in (1, 2)
+        cluster.kill(2)
+        cluster.restart(1)  # it does not wait for the other one, as it did at first
         following = spares.cluster
     assert not processes_with_token(spare._token) and not cluster.data_folder.exists()
     spares.close()
@@ -121,7 +123,7 @@ def test_a_spare_that_has_died_is_replaced(spares: SpareCluster) -> None:
     spare.await_ready(60)
     ((pid, _),) = processes_with_token(spare._token)
     os.kill(pid, signal.SIGKILL)
-    wait_for(lambda: not processes_with_token(spare._token))
+    wait_for(lambda: spare.processes.pid(spare.layout.nodes[0]) is None)
     with LocalCluster(0, 1) as cluster:
         assert cluster.layout is not spare.layout and cluster.active_controller() == "controller-1"
     assert _is_gone(spare)
