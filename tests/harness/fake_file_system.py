@@ -190,7 +190,7 @@ class FakeFileSystem:
 
     @property
     def used(self) -> int:
-        return sum(len(file.data) for file in self.files.values())
+        return sum(len(file.data) for file in self.files.copy().values())
 
     # -- the file system's calls
 
@@ -270,10 +270,11 @@ class FakeFileSystem:
         if path not in self.folders:
             raise FileNotFoundError(errno.ENOENT, "no such folder", path)
         start = path.rstrip("/") + "/"
+        files, folders = self.files.copy(), self.folders.copy()  # logs are loaded in several threads
         self._durable_names[path] = {
-            name: file for name, file in self.files.items() if name.startswith(start) and "/" not in name[len(start) :]
+            name: file for name, file in files.items() if name.startswith(start) and "/" not in name[len(start) :]
         }
-        self._durable_folders |= {folder for folder in self.folders if folder == path or _parent(folder) == path}
+        self._durable_folders |= {folder for folder in folders if folder == path or _parent(folder) == path}
 
     def status(self, path: str) -> FileStatus | None:
         file = self.files.get(path)
@@ -307,10 +308,10 @@ class FakeFileSystem:
         if source in self.folders:
             # A deleted topic renames a folder for each partition, so only few paths may cost a function call.
             below = source + "/"
-            folders = {source, *[path for path in self.folders if path.startswith(below)]}
+            folders = {source, *[path for path in self.folders.copy() if path.startswith(below)]}
             self.folders -= folders
             self.folders |= {target + path[len(source) :] for path in folders}
-            for path in [path for path in self.files if path.startswith(below)]:
+            for path in [path for path in self.files.copy() if path.startswith(below)]:
                 self.files[target + path[len(source) :]] = self.files.pop(path)
             return
         self._existing(source)

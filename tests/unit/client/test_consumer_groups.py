@@ -166,7 +166,9 @@ def test_auto_commit_covers_what_poll_gave_out_before_and_no_more() -> None:
         assert len(await read(4, consumer)) == 4
         offsets = {commit[3] for commit in world.groups.commits}
         assert offsets <= {0}, "where it began, perhaps; not what was given out just now"
-        await asyncio.sleep(0.03)
+        running = consumer._core.group.offsets._auto_commit  # while one runs, the next is left out
+        await until(lambda: running is None or running.done())
+        await asyncio.sleep(0.03)  # the interval
         await consumer.poll(1000)  # commits the first four records, and returns more
         await until(lambda: world.committed(P0) == 4)
         assert max(commit[3] for commit in world.groups.commits) == 4

@@ -10,8 +10,10 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from harness.fake_clock import FakeClock
 from harness.grpc_service import open_authorizer
 from harness.kafka_handlers import over_the_wire
+from klamm.broker.access.client_warnings import ClientWarnings
 from klamm.broker.groups.group_request import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResult,
@@ -52,7 +54,9 @@ def call(name: str, version: int, request: Any, groups: Groups) -> Any:
     assert ROWS[name].min_version <= version <= ROWS[name].max_version
     handler = importlib.import_module(f"klamm.broker.kafka.handlers.{name}")
     image = SimpleNamespace(topic_names={TOPIC: "t"})
-    broker: Any = SimpleNamespace(groups=groups, image=lambda: image, authorizer=open_authorizer())
+    broker: Any = SimpleNamespace(
+        groups=groups, image=lambda: image, authorizer=open_authorizer(), client_warnings=ClientWarnings(FakeClock())
+    )
     context = RequestContext(broker, NOBODY, version, "client", "/127.0.0.1", response_schema(name, version))
     response = asyncio.run(handler.handle(request, context))
     return over_the_wire(response, getattr(context.schema, class_name(name, "Response")))

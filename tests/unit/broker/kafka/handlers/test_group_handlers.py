@@ -10,8 +10,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from harness.fake_clock import FakeClock
 from harness.grpc_service import open_authorizer
 from harness.kafka_handlers import over_the_wire
+from klamm.broker.access.client_warnings import ClientWarnings
 from klamm.broker.groups.group_request import (
     DescribedGroup,
     DescribedMember,
@@ -86,7 +88,9 @@ def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]
     """Returns the request that the coordinator got, and the response as a client decodes it."""
     groups = result if isinstance(result, Groups) else Groups(result)
     context = RequestContext(
-        broker=SimpleNamespace(groups=groups, image=None, authorizer=open_authorizer()),  # type: ignore[arg-type]
+        broker=SimpleNamespace(
+            groups=groups, image=None, authorizer=open_authorizer(), client_warnings=ClientWarnings(FakeClock())
+        ),  # type: ignore[arg-type]
         client=NOBODY,
         api_version=version,
         client_id="client",
