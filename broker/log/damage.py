@@ -30,7 +30,7 @@ from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
 from .segments.segment_scan import SegmentScan, WholeBatch
-from .wrong_segment import is_older_version, other_first_batch, set_file_aside
+from .wrong_segment import LogKnowledge, believable_bytes, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -172,11 +172,12 @@ class LogDamage:
         if summary is None or segment.damage or segment is self._segments.active:
             return
         status = self._storage.file_system.status(segment.path)
-        if status is not None and (
-            other_first_batch(segment, summary, status.size) is not None
-            or is_older_version(segment, summary, status.size, self._gaps.cleaned_by)
-        ):
-            set_file_aside(self._storage, segment, summary)
+        if status is None:
+            return
+        known = LogKnowledge(summary.end_offset, self._epochs, self._gaps.cleaned_by, is_summary_current=True)
+        kept = believable_bytes(self._storage.file_system, segment, status.size, summary, known)
+        if kept < status.size:
+            set_file_aside(self._storage, segment, summary, kept)
             self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
 
     def scan(self, segment: Segment) -> SegmentScan:

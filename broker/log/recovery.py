@@ -61,7 +61,7 @@ from .segments.segment_summary import SegmentSummary, read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
 from .truncation_mark import TruncationMark
-from .wrong_segment import first_header, is_older_version, other_first_batch, set_file_aside
+from .wrong_segment import LogKnowledge, believable_bytes, first_header, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -334,6 +334,7 @@ class _Loader:
                 following = self._end_of_damaged(segment)
             found = self._recovery.recover(segment, following)
             segment.remove_summary(even_if_unknown=self._has(segment.summary_path))
+            segment.counted = None if found.ranges else (segment.size, found.record_count)
             self._scanned[segment.base_offset] = found
             self._end_offset = max([found.end_offset, *(each.end_offset for each in found.ranges)])
             tail = next((each for each in found.ranges if self._ends_log(segment, each)), None)
@@ -377,8 +378,11 @@ class _Loader:
                 self._set_file_aside(segment, summary, following)
             return CorruptFileError(f"{segment.summary_path} is that of another partition")
         self._reached = max(self._reached, summary.end_offset)
-        if self._is_wrong_file(segment, summary, following):
-            self._set_file_aside(segment, summary, following)
+        end_offset = self._last_run.recovery_point if following is None and self._last_run.clean else following
+        known = LogKnowledge(end_offset, self._checkpoint, self._gaps.cleaned_by, is_last=following is None)
+        kept = believable_bytes(self._file_system, segment, segment.size, summary, known)
+        if kept < segment.size:
+            self._set_file_aside(segment, summary, following, kept)
         return summary
 
     def _is_foreign(self, summary: SegmentSummary) -> bool:
@@ -387,26 +391,11 @@ class _Loader:
         is_other_topic = summary.topic_id != place.topic_id and not is_damaged_id(summary.topic_id, place.topic_id)
         return summary.partition != place.topic_partition.partition or (is_id_certain and is_other_topic)
 
-    def _is_wrong_file(self, segment: Segment, summary: SegmentSummary, following: int | None) -> bool:
-        """The summary may be the old one of the two, so a difference alone proves nothing."""
-        other = other_first_batch(segment, summary, segment.size)
-        if self._gaps.allowed:
-            if following not in (None, summary.end_offset):
-                return False
-            if other is not None and segment.size == summary.size:
-                return True
-            return following is not None and is_older_version(segment, summary, segment.size, self._gaps.cleaned_by)
-        if other is None or not summary.epochs or summary.epochs[0].start_offset > other.last_offset:
-            return False
-        # Logs with the same leader epoch at an offset have the same batch there (rule 2).
-        noted = None if self._checkpoint is None else self._checkpoint.epoch_for_offset(other.last_offset)
-        return summary.epochs[0].epoch in (other.partition_leader_epoch, noted)
-
-    def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None) -> None:
+    def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None, kept: int = 0) -> None:
         """The snapshot of the same name may have come with it."""
         self._snapshots.remove_between(segment.base_offset, segment.base_offset + 1)
-        set_file_aside(self._storage, segment, summary)
-        segment.size = 0
+        set_file_aside(self._storage, segment, summary, kept)
+        segment.size = kept
         if following is None:
             self._shorten(f"{segment.path} was not its own segment")
 
@@ -455,6 +444,7 @@ class _Loader:
         except CorruptFileError as error:
             self._storage.note_rebuilt(error)
             return False
+        segment.counted = (summary.size, summary.record_count)
         segment.set_largest(summary.largest_timestamp, summary.largest_offset)
         self._runs += runs_of(summary.epochs, summary.end_offset)
         self._end_offset = summary.end_offset

@@ -27,6 +27,7 @@ class ScannedSegment:
     """What was found in one segment."""
 
     end_offset: int  # of its last whole batch
+    record_count: int = 0
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
     aborts: list[AbortMarker] = field(default_factory=list)
@@ -135,6 +136,7 @@ class SegmentRecovery:
                 run_limit = self._next_boundary(base_offset)
                 found.runs.append(run)
             run.batches += 1
+            found.record_count += header.record_count
             run.end_offset = found.end_offset = last_offset + 1
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:

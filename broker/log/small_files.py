@@ -20,8 +20,8 @@ from .log_reader import LogReader
 from .log_storage import LogStorage
 from .removal_marks import RemovalMarks
 from .segments.segment import Segment
-from .segments.segment_summary import SegmentSummary, read_summary
-from .wrong_segment import NO_CRC, first_header
+from .segments.segment_summary import NOT_COUNTED, SegmentSummary, read_summary
+from .wrong_segment import outer_headers
 
 logger = logging.getLogger(__name__)
 
@@ -71,15 +71,15 @@ class SmallFiles:
         if not segment.size or segment.damage or lacks_aborts or lacks_producers:
             return
         try:
-            header = None if segment.summary is not None else first_header(segment)
-            known_crc = NO_CRC if segment.summary is None else segment.summary.first_crc
+            size, record_count = segment.counted or (0, NOT_COUNTED)
             summary = SegmentSummary(
                 self._topic_id,
                 self._storage.topic_partition.partition,
                 segment.base_offset,
                 end_offset,
                 segment.size,
-                known_crc if header is None else header.crc,
+                *outer_headers(segment),
+                record_count if size == segment.size else NOT_COUNTED,
                 *segment.largest,
                 *segment.offset_index.fingerprint(),
                 *segment.time_index.fingerprint(),

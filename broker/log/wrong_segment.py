@@ -2,26 +2,66 @@
 
 It has come from another partition, or it is an older version of a compacted segment: that has records which compaction
 would not look at again, and would outlast their tombstones. No check of a batch can find either. The file is set
-aside, and an empty one takes its place, which is a damaged range like any other (rule 39).
+aside, and what is missing then is a damaged range like any other (rule 39).
+
+The summary may be the old one of the two. So a file that differs stays if it can have become of the summary's segment:
+
+    by            which shows in
+    appends       the same first batch
+    a truncation  another leader epoch at that offset, in the file and in the checkpoint (rule 2)
+    compaction    no more records than before, and what is left of the first and the last batch; the last one only
+                  goes if the segment now ends elsewhere
+    a cut         batches that lie where the summary's index has them
+
+A file with the summary's size and first batch is not read any further.
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
-from typing import Final
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
-from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
+from ...cluster.process.file_system import FileSystem, write_all
+from ...proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
 from .checkpoints import write_topic_id
+from .epoch_cache import EpochCache
+from .errors import CorruptFileError
 from .folder.names import stray_name
 from .log_storage import LogStorage
+from .segments.offset_index import OffsetIndex
 from .segments.segment import LOG_SUFFIX, Segment, file_name
-from .segments.segment_scan import SegmentScan
-from .segments.segment_summary import SegmentSummary
+from .segments.segment_scan import SegmentScan, WholeBatch
+from .segments.segment_summary import NOT_COUNTED, SegmentSummary
 
 logger = logging.getLogger(__name__)
 
 NO_CRC: Final = 0
+_COPY_BYTES: Final = 1 << 20
+
+
+class LogKnowledge(NamedTuple):
+    """What the log knows of a segment, apart from its file and its summary."""
+
+    end_offset: int | None  # where it should end
+    epochs: EpochCache | None
+    cleaned_by: int  # no compaction has looked past this offset
+    is_last: bool = False
+    is_summary_current: bool = False  # it comes from memory
+
+
+@dataclass(slots=True)
+class _Content:
+    """What a file holds."""
+
+    end_offset: int
+    at_first: RecordBatchHeader | None = None  # a batch with offsets of the summary's first one
+    at_last: RecordBatchHeader | None = None
+    record_count: int = 0
+    has_horizon: bool = False
+    is_whole: bool = True
 
 
 def first_header(segment: Segment) -> RecordBatchHeader | None:
@@ -31,34 +71,172 @@ def first_header(segment: Segment) -> RecordBatchHeader | None:
     return header if header is not None and header.magic == MAGIC_V2 else None
 
 
-def other_first_batch(segment: Segment, summary: SegmentSummary, size: int) -> RecordBatchHeader | None:
-    """Returns the first batch of a file of `size` bytes, if it is whole and not the one that the summary knows."""
-    header = first_header(segment)
-    # One bit may have been flipped when the summary was written, and repaired since.
-    if header is None or summary.first_crc == NO_CRC or (header.crc ^ summary.first_crc).bit_count() <= 1:
-        return None
-    scan = SegmentScan(segment.pread, size, base_offset=segment.base_offset, end_offset=None, gaps=True)
-    return header if scan.is_whole(0, segment.base_offset) else None
+def outer_headers(segment: Segment) -> tuple[bytes, bytes]:
+    """Returns the headers of the first and the last batch, for a new summary. What the old one knows is not read again,
+    because the file may have been replaced since.
 
-
-def is_older_version(segment: Segment, summary: SegmentSummary, size: int, cleaned_by: int) -> bool:
-    """True if a file of `size` bytes may be from before the compaction that the summary describes. No compaction
-    has looked past `cleaned_by`. A file that was cut between two batches looks the same.
+    :raises OSError, CorruptFileError: the file or its index cannot be read.
     """
-    if size in (0, summary.size) or cleaned_by <= segment.base_offset:
+    old = segment.summary
+    if old is not None and old.size == segment.size:
+        return old.first_batch, old.last_batch
+    was_loaded, indexed = segment.offset_index.is_loaded, segment.offset_index.last()
+    if not was_loaded:
+        segment.unload_indexes()
+    position = max((at for at, _ in segment.headers(0 if indexed is None else indexed[1])), default=segment.size)
+    first, last = (segment.pread_if_possible(at, HEADER_SIZE).ljust(HEADER_SIZE, b"\0") for at in (0, position))
+    return first if old is None else old.first_batch, last
+
+
+def believable_bytes(
+    file_system: FileSystem, segment: Segment, size: int, summary: SegmentSummary, known: LogKnowledge
+) -> int:
+    """Returns how much of a file of `size` bytes may stay in the log. :raises OSError: the disk failed."""
+    other = _other_first_batch(segment, summary, size)
+    if other is not None:
+        return size if _may_be_later(segment, size, other, summary, known) else 0
+    is_compacted = known.cleaned_by > segment.base_offset and not known.is_last
+    if size in (0, summary.size) or not is_compacted or _ends_differently(summary, known):
+        return size
+    found = _read(segment, size, summary)
+    if not found.is_whole or segment.pread_if_possible(size, 1):  # damage; or the open file has lost its name
+        return size
+    if found.end_offset < summary.end_offset:
+        return _confirmed_bytes(file_system, segment, size, summary)
+    return size if _is_compacted_further(found, size, summary, known) else 0
+
+
+def _other_first_batch(segment: Segment, summary: SegmentSummary, size: int) -> RecordBatchHeader | None:
+    """Returns the first batch of the file, if it is whole and not the one that the summary knows."""
+    header = first_header(segment)
+    if header is None or _has_same_crc(header, parse_header(summary.first_batch)):
+        return None
+    scan = SegmentScan(segment.pread, size, base_offset=header.base_offset, end_offset=None, gaps=False)
+    return header if scan.is_whole(0, header.base_offset) else None
+
+
+def _has_same_crc(found: RecordBatchHeader, noted: RecordBatchHeader) -> bool:
+    # One bit may have been flipped when the summary was written, and repaired since.
+    return noted.crc == NO_CRC or (found.crc ^ noted.crc).bit_count() <= 1
+
+
+def _may_be_later(
+    segment: Segment, size: int, other: RecordBatchHeader, summary: SegmentSummary, known: LogKnowledge
+) -> bool:
+    """True if the segment can have changed into a file that begins with `other`."""
+    first, last = parse_header(summary.first_batch), parse_header(summary.last_batch)
+    if other.base_offset < segment.base_offset:  # a stray write, if the rest is right
+        at_last = _read(segment, size, summary).at_last
+        return at_last is not None and _has_same_crc(at_last, last)
+    if known.is_summary_current:
         return False
-    position, end_offset = 0, segment.base_offset
-    while len(data := segment.pread_if_possible(position, HEADER_SIZE)) == HEADER_SIZE:
-        header = parse_header(data)
-        if header.size_bytes < HEADER_SIZE:
-            return False
-        position, end_offset = position + header.size_bytes, header.next_offset
-    # A smaller file that reaches the end is a newer version, and the summary is old.
-    return position == size and (size > summary.size or end_offset < summary.end_offset)
+    if other.partition_leader_epoch != first.partition_leader_epoch and not _is_in_history(first, summary, known):
+        return True
+    if known.cleaned_by <= first.base_offset and not _is_filler(other):
+        return False
+    found = _read(segment, size, summary)
+    if _ends_differently(summary, known):  # the summary is old, and a repair may even have brought records back
+        at_first = found.at_first
+        return at_first is None or _is_rest_of(at_first, first) or _is_rest_of(first, at_first)
+    begins_well = other.base_offset > first.last_offset or _is_rest_of(other, first)
+    return begins_well and _is_compacted_further(found, size, summary, known)
 
 
-def set_file_aside(storage: LogStorage, segment: Segment, summary: SegmentSummary) -> None:
-    """Moves the file into a folder like those of `folder/set_aside.py`, and leaves an empty one.
+def _ends_differently(summary: SegmentSummary, known: LogKnowledge) -> bool:
+    """True if the segment has grown, or its end was replaced, since the summary was written."""
+    if known.end_offset not in (None, summary.end_offset):
+        return True
+    noted = None if known.epochs is None else known.epochs.epoch_for_offset(summary.end_offset - 1)
+    return noted is not None and bool(summary.epochs) and noted > summary.epochs[-1].epoch
+
+
+def _is_in_history(batch: RecordBatchHeader, summary: SegmentSummary, known: LogKnowledge) -> bool:
+    """True if the log's epochs show that no truncation has removed this batch, or if it no longer matters. They begin
+    at the log start, but logs that agree at one offset agree before it.
+    """
+    epochs = known.epochs
+    if epochs is None or not epochs.entries:
+        return False
+    start = epochs.entries[0].start_offset
+    if known.end_offset == summary.end_offset <= start:
+        return True
+    points = [(batch.partition_leader_epoch, batch.base_offset), *summary.epochs]
+    return any(epochs.epoch_for_offset(max(offset, start)) == epoch for epoch, offset in points)
+
+
+def _is_compacted_further(found: _Content, size: int, summary: SegmentSummary, known: LogKnowledge) -> bool:
+    if found.at_last is None or not _is_rest_of(found.at_last, parse_header(summary.last_batch)):
+        return False
+    if known.is_last and found.end_offset > summary.end_offset:
+        return True
+    if summary.record_count != NOT_COUNTED:
+        return found.record_count <= summary.record_count and not known.is_summary_current
+    return (size <= summary.size or found.has_horizon) and not known.is_summary_current  # a horizon takes space
+
+
+def _is_rest_of(found: RecordBatchHeader, noted: RecordBatchHeader) -> bool:
+    """True if `found` is that batch, or what compaction can leave of it (`compaction/batch_filter.py`)."""
+    if _has_same_crc(found, noted) or _is_filler(found):
+        return True
+    lost = noted.record_count - found.record_count
+    got_horizon = bool(found.attributes & ~noted.attributes & DELETE_HORIZON_FLAG)
+    may_be_earlier = lost > 0 and noted.record_count > 1
+    has_its_time = found.max_timestamp == noted.max_timestamp or (
+        may_be_earlier and found.max_timestamp < noted.max_timestamp
+    )
+    return _origin(found) == _origin(noted) and (lost > 0 or (lost == 0 and got_horizon)) and has_its_time
+
+
+def _origin(header: RecordBatchHeader) -> tuple[int, ...]:
+    return header.base_offset, header.last_offset, header.producer_id, header.producer_epoch, header.base_sequence
+
+
+def _is_filler(header: RecordBatchHeader) -> bool:
+    """A repair writes these for offsets without records."""
+    return not header.record_count and header.producer_id < 0 and header.max_timestamp < 0
+
+
+def _read(segment: Segment, size: int, summary: SegmentSummary) -> _Content:
+    first, last = parse_header(summary.first_batch), parse_header(summary.last_batch)
+    found = _Content(segment.base_offset)
+    for item in SegmentScan(segment.pread, size, base_offset=segment.base_offset, end_offset=None, gaps=True).run():
+        if not isinstance(item, WholeBatch):
+            found.is_whole = False
+            continue
+        header = item.header
+        if header.base_offset <= first.last_offset and first.base_offset <= header.last_offset:
+            found.at_first = header
+        if header.base_offset < summary.end_offset and last.base_offset <= header.last_offset:
+            found.at_last = header
+        found.end_offset = header.next_offset
+        found.record_count += header.record_count
+        found.has_horizon |= bool(header.attributes & DELETE_HORIZON_FLAG)
+    return found
+
+
+def _confirmed_bytes(file_system: FileSystem, segment: Segment, size: int, summary: SegmentSummary) -> int:
+    """For a file that ends early, between two batches. It was cut, or it is from before compaction joined it with the
+    next ones. Returns up to where it is known to be the summary's version: compaction would have moved what follows.
+    """
+    index = OffsetIndex(file_system, segment.offset_index.path, segment.base_offset, summary.index_size)
+    indexed: dict[int, int] = {}
+    with suppress(CorruptFileError):
+        index.expect(summary.index_size, summary.index_checksum)
+        indexed = index.between(0, size + 1)
+    confirmed = 0
+    for position, header in segment.headers():
+        end = position + header.size_bytes
+        if indexed.get(position, header.last_offset) != header.last_offset:
+            break
+        if position in indexed or not position:
+            # The batch itself may have lost records since, unless its end or its CRC is known too.
+            is_same = end in indexed or header.crc == summary.first_crc
+            confirmed = end if is_same else position
+    return confirmed
+
+
+def set_file_aside(storage: LogStorage, segment: Segment, summary: SegmentSummary, kept: int) -> None:
+    """Moves the file into a folder like those of `folder/set_aside.py`, and leaves one with its first `kept` bytes.
 
     :raises OSError: the disk failed.
     """
@@ -68,12 +246,33 @@ def set_file_aside(storage: LogStorage, segment: Segment, summary: SegmentSummar
     if not file_system.is_folder(folder):
         file_system.make_folder(folder)
     write_topic_id(file_system, folder, summary.topic_id)
-    segment.close_file()
-    file_system.replace(segment.path, f"{folder}/{file_name(segment.base_offset, LOG_SUFFIX)}")
-    file_system.close(file_system.open(segment.path, create=True))
+    target = f"{folder}/{file_name(segment.base_offset, LOG_SUFFIX)}"
+    if kept:
+        _move_tail(file_system, segment, kept, target)
+    else:
+        segment.close_file()
+        file_system.replace(segment.path, target)
+        file_system.close(file_system.open(segment.path, create=True))
     segment.remove_summary(even_if_unknown=True)
     for each in (folder, parent, storage.directory):
         file_system.sync_folder(each)
     logger.error(
         "wrong_segment_set_aside partition=%s path=%s folder=%s", storage.topic_partition, segment.path, folder
     )
+
+
+def _move_tail(file_system: FileSystem, segment: Segment, position: int, target: str) -> None:
+    descriptor = file_system.open(target, create=True)
+    try:
+        copied = 0
+        while data := segment.pread(position + copied, _COPY_BYTES):
+            write_all(file_system, descriptor, data, copied)
+            copied += len(data)
+        file_system.sync(descriptor)
+    finally:
+        file_system.close(descriptor)
+    folder = target.rpartition("/")[0]
+    for each in (folder, folder.rpartition("/")[0]):
+        file_system.sync_folder(each)
+    file_system.truncate(segment.descriptor(), position)
+    file_system.sync(segment.descriptor())

@@ -290,6 +290,7 @@ class Cleaning:
             # The new segment must end where the old ones ended: see `segment_swap.py`.
             writer.write(empty_batch(last))
         writer.flush()
+        segment.counted = (segment.size, writer.record_count)
         return CleanedBytes(
             segment,
             bytes_read,
@@ -312,12 +313,14 @@ class _Writer:
         self._data = bytearray()
         self._headers: list[RecordBatchHeader] = []
         self.next_offset = -1
+        self.record_count = 0
 
     def write(self, batch: bytes) -> None:
         header = parse_header(batch)
         self._data += batch
         self._headers.append(header)
         self.next_offset = header.next_offset
+        self.record_count += header.record_count
         if len(self._data) >= _WRITE_BYTES:
             self.flush()
 

@@ -79,6 +79,7 @@ class Segment:
         "_pins",
         "_pool",
         "base_offset",
+        "counted",
         "damage",
         "indexes_unloaded",
         "lacks_timestamps",
@@ -125,6 +126,7 @@ class Segment:
         self.damage: tuple[DamagedRange, ...] = ()  # in order; `LogDamage` sets it
         self.lacks_timestamps = False  # the time index was made when the damage was there already
         self.summary: SegmentSummary | None = None  # as in its file
+        self.counted: tuple[int, int] | None = None  # (size, records at that size), if somebody has read them all
         self.indexes_unloaded = False  # an append must load them first
 
     def _path(self, suffix: str) -> str:
@@ -137,6 +139,7 @@ class Segment:
 
     def remove_summary(self, *, even_if_unknown: bool = False) -> None:
         """Call this before its batches change. :raises OSError: the disk failed."""
+        self.counted = None
         if self.summary is not None or even_if_unknown:
             remove_if_present(self._file_system, self.summary_path)
             self.summary = None

@@ -13,12 +13,14 @@ from uuid import UUID
 
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicId
+from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checked_file import read_checked, with_checksum
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
 
-_VERSION: Final = 0
-_FIELDS: Final = struct.Struct(">h16siqqqIqqIIIII")
+NOT_COUNTED: Final = -1
+_VERSION: Final = 1
+_FIELDS: Final = struct.Struct(f">h16siqqq{HEADER_SIZE}s{HEADER_SIZE}sqqqIIIII")
 _EPOCH: Final = struct.Struct(">iq")
 
 
@@ -30,7 +32,9 @@ class SegmentSummary(NamedTuple):
     base_offset: int
     end_offset: int
     size: int
-    first_crc: int  # that of its first batch; 0: unknown
+    first_batch: bytes  # its header; zeros if unknown
+    last_batch: bytes
+    record_count: int  # or NOT_COUNTED
     largest_timestamp: int
     largest_offset: int
     index_size: int
@@ -39,6 +43,11 @@ class SegmentSummary(NamedTuple):
     time_index_checksum: int
     aborts_checksum: int  # 0: there is no `.txnindex`
     epochs: tuple[EpochEntry, ...]
+
+    @property
+    def first_crc(self) -> int:
+        """The CRC of the first batch; 0 if unknown."""
+        return parse_header(self.first_batch).crc
 
     def encode(self) -> bytes:
         """Returns the bytes of the file."""

@@ -27,7 +27,7 @@ from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
-from klamm.proto.records.batch import batches
+from klamm.proto.records.batch import HEADER_SIZE, batches
 
 KEY = TopicIdPartition(UUID("5f1c9a7e-3b42-4d86-9e07-c1a2b3d4e5f6"), 0)
 COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
@@ -408,7 +408,7 @@ def test_rule_40_the_summary_of_another_log_vouches_for_nothing(whose: dict[str,
     disk = stopped("clean")
     path, following = segments_of(disk, "t")[1:3]
     foreign, summary_path = twin(disk, path), path.replace(".log", ".summary")
-    summary = read_summary(disk, summary_path)._replace(first_crc=next(batches(foreign))[1].crc, **whose)
+    summary = read_summary(disk, summary_path)._replace(first_batch=foreign[:HEADER_SIZE], **whose)
     disk.overwrite(summary_path, summary.encode())
     if with_batches:
         disk.overwrite(path, foreign)

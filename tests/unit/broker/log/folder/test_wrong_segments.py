@@ -1,0 +1,192 @@
+"""Rule 40: a file that differs from its summary is set aside, unless it can have become of what the summary knows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import pytest
+from harness.fake_clock import FakeClock
+from harness.fake_file_system import FakeFileSystem
+from harness.keyed_logs import append_keyed, run_in_line
+from harness.log_builder import content
+from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.scrub import check_files
+from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition
+from klamm.proto.records.batch import batches
+
+from .test_damaged_files import KEY, base_of, ranges, segments_of, set_aside
+
+FIRST, SUMMARY = (f"/data/t-0/{0:020}{suffix}" for suffix in (".log", ".summary"))
+
+
+class Folder:
+    """Two partitions of a compacted topic. Each batch has one record, and a time of its own."""
+
+    def __init__(self, index_interval_bytes: int = 1) -> None:
+        self.disk = FakeFileSystem()
+        self.config = LogConfig(
+            index_interval_bytes=index_interval_bytes, retention_ms=None, compacted=True, min_cleanable_dirty_ratio=0.0
+        )
+        self.time_ms = 1_000
+        self.start()
+        for partition in (0, 1):
+            self.manager.create("t", KEY.topic_id, partition, self.config)
+
+    def start(self) -> None:
+        manager = self.manager = LogManager.open(
+            "/data", node_id=BrokerId(1), clock=FakeClock(), file_system=self.disk, log_config_of=lambda _: self.config
+        )
+        manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+        run_in_line(manager.note_registered(BrokerEpoch(7)))
+
+    def log(self, partition: int = 0) -> PartitionLog:
+        return self.manager.logs[TopicIdPartition(KEY.topic_id, partition)]
+
+    def write(self, keys: str, partition: int = 0, *, epoch: int = 1, value: bytes | None = b"value") -> None:
+        for key in keys:
+            self.time_ms += 1
+            append_keyed(self.log(partition), (key.encode(), value), epoch=epoch, timestamp=self.time_ms)
+
+    def roll(self, partition: int = 0) -> None:
+        log = self.log(partition)
+        log.internals[-1](log.log_end_offset, 0)
+        run_in_line(log.flush())
+
+    def compact(self, partition: int = 0) -> None:
+        self.roll(partition)
+        assert run_in_line(self.manager.cleaner.clean_filthiest())
+
+    def restart(self, changes: Callable[[dict[str, bytes]], dict[str, bytes]], stop: str = "clean") -> None:
+        """Changes files after such a stop, or while the broker is `running`."""
+        if stop == "clean":
+            assert run_in_line(self.manager.shutdown(broker_epoch=BrokerEpoch(7)))
+        elif stop == "killed":
+            self.manager.checkpointer.write()
+            self.disk.crash()
+        for path, data in changes(self.disk.contents()).items():
+            self.disk.overwrite(path, data)
+        if stop == "running":
+            check_files(self.log())
+        else:
+            self.start()
+
+    def copy_over(self, path: str, source: str | None = None, stop: str = "clean") -> bytes:
+        foreign = self.disk.contents()[source or path.replace("/t-0/", "/t-1/")]
+        self.restart(lambda _: {path: foreign}, stop)
+        return foreign
+
+
+def ends_of(data: bytes) -> Sequence[int]:
+    return [position + header.size_bytes for position, header in batches(data)]
+
+
+@pytest.mark.parametrize("epoch", [1, 2])
+@pytest.mark.parametrize("start", [2, 4])
+def test_rule_40_a_foreign_segment_is_noticed_after_records_were_deleted(start: int, epoch: int) -> None:
+    folder = Folder()
+    folder.write("abcd")
+    folder.write("uvwxyz", 1, epoch=epoch)
+    folder.log().advance_log_start_to(Offset(start))
+    foreign = folder.copy_over(FIRST)
+    assert (set_aside(folder.disk), folder.log().log_end_offset) == ([foreign], start)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed", "running"])
+@pytest.mark.parametrize("keys", ["xxxxyz", "xxxxy", "xxxxxxyz", "xxyz", "uvwxyz"])
+def test_rule_40_a_foreign_compacted_segment_of_any_size_is_noticed(keys: str, stop: str) -> None:
+    folder = Folder()
+    for partition, each in enumerate(("aabcde", keys)):
+        folder.write(each, partition)
+        folder.compact(partition)
+        folder.write("f", partition)
+    foreign = folder.copy_over(FIRST, stop=stop)
+    folder.log().damage.check_identity(folder.log().segments.containing(0))
+    assert (set_aside(folder.disk), ranges(folder.log())) == ([foreign], [(0, 6)])
+
+
+@pytest.mark.parametrize("keys", ["x", "xyz"])
+def test_rule_40_a_foreign_last_segment_of_a_compacted_log_is_noticed(keys: str) -> None:
+    folder = Folder()
+    for partition, each in enumerate(("cd", keys)):
+        folder.write("aab", partition)
+        folder.compact(partition)
+        folder.write(each, partition)
+    foreign = folder.copy_over(segments_of(folder.disk, "t")[-1])
+    assert (set_aside(folder.disk), folder.log().log_end_offset) == ([foreign], 3)
+
+
+def test_rule_40_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
+    folder = Folder()
+    folder.write("ab")
+    folder.roll()
+    folder.write("cde")
+    folder.write("uvwxyz", 1)
+    foreign = folder.copy_over(segments_of(folder.disk, "t")[-1], FIRST.replace("/t-0/", "/t-1/"))
+    assert (set_aside(folder.disk), folder.log().log_end_offset) == ([foreign], 2)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed", "running"])
+@pytest.mark.parametrize(("interval", "count", "kept"), [(1, 1, 1), (1, 4, 4), (100, 4, 2), (4096, 4, 1)])
+def test_rule_39_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_index_confirms(
+    interval: int, count: int, kept: int, stop: str
+) -> None:
+    folder = Folder(interval)
+    folder.write("abbcdefg")
+    folder.compact()
+    whole = folder.disk.contents()[FIRST]
+    cut, ends = whole[: ends_of(whole)[count - 1]], ends_of(whole)
+    folder.restart(lambda _: {FIRST: cut}, stop)
+    for _ in range(2):
+        assert folder.disk.contents()[FIRST] == whole[: ends[kept - 1]]
+        assert ranges(folder.log()) == [([1, 3, 4, 5][kept - 1], 8)]
+        assert set_aside(folder.disk) == [cut[ends[kept - 1] :]] * (kept < count)
+        folder.restart(lambda _: {}, "killed")
+
+
+@pytest.mark.parametrize("interval", [1, 100, 4096])
+def test_rule_41_an_old_version_that_ends_early_does_not_pass_for_a_cut_one(interval: int) -> None:
+    folder = Folder(interval)
+    folder.write("abc")
+    folder.roll()
+    older = folder.disk.contents()[FIRST]
+    folder.write("bdef")
+    folder.compact()
+    assert [base_of(path) for path in segments_of(folder.disk, "t")] == [0, 7]
+    folder.restart(lambda _: {FIRST: older})
+    assert (set_aside(folder.disk), ranges(folder.log())) == ([older[ends_of(older)[0] :]], [(1, 7)])
+
+
+def compacted_again(keys: str) -> Callable[[Folder], None]:
+    def change(folder: Folder) -> None:
+        folder.write(keys)
+        folder.compact()
+
+    return change
+
+
+def rewritten(folder: Folder) -> None:
+    folder.log().truncate_to(Offset(0))
+    folder.write("wxyz", epoch=2)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed"])
+@pytest.mark.parametrize("is_merged", [False, True])
+@pytest.mark.parametrize("change", [*map(compacted_again, ("a", "b", "d", "abcd", "z")), rewritten])
+def test_rule_40_an_old_summary_costs_no_good_file(
+    change: Callable[[Folder], None], is_merged: bool, stop: str
+) -> None:
+    """The tombstone gets its delete horizon, so that compaction can even make the file larger."""
+    folder = Folder()
+    folder.write("ab")
+    folder.write("c", value=None)
+    folder.write("d")
+    folder.roll()
+    older = folder.disk.contents()[SUMMARY]
+    if not is_merged:
+        folder.log().config = folder.config = LogConfig(segment_bytes=300, compacted=True, min_cleanable_dirty_ratio=0)
+    change(folder)
+    expected = content(folder.log())
+    folder.restart(lambda _: {SUMMARY: older}, stop)
+    assert (content(folder.log()), set_aside(folder.disk), ranges(folder.log())) == (expected, [], [])
