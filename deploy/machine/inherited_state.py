@@ -18,6 +18,7 @@ _STATUS: Final = (
     *("Umask", "Uid", "Gid", "Groups", "SigBlk", "SigIgn", "CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb"),
     *("NoNewPrivs", "Seccomp", "Seccomp_filters", "Cpus_allowed", "Mems_allowed"),
 )
+_SIGNALS_OF_GLIBC: Final = 0b11 << 31  # 32 and 33
 _FILES: Final = ("limits", "cgroup", "oom_score_adj", "personality", "coredump_filter")
 _NO_MATTER: Final = frozenset(
     {AWAITED_BROKERS_VARIABLE, TOKEN_VARIABLE, "PYTEST_CURRENT_TEST", "PWD", "OLDPWD", "SHLVL", "_", "COLUMNS", "LINES"}
@@ -36,7 +37,7 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
     own = "/proc/thread-self"  # threads can differ, and the one that starts a process counts
     try:
         with open(f"{own}/status", encoding="utf-8", errors="replace") as status:
-            lines = [line for line in status if line.partition(":")[0] in _STATUS]
+            lines = [_without_own_signals(line) for line in status if line.partition(":")[0] in _STATUS]
         files = [_content(f"{own}/{name}") for name in _FILES]
         namespaces = [os.readlink(f"{own}/ns/{name}") for name in sorted(os.listdir(f"{own}/ns"))]
         scheduling = os.sched_getscheduler(0), os.getpriority(os.PRIO_PROCESS, 0)
@@ -49,6 +50,12 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
 def variables_that_matter(environment: Mapping[str, str]) -> dict[str, str]:
     """The part of `inherited_state` that every system tells."""
     return {name: value for name, value in {**_DEFAULTS, **environment}.items() if name not in _NO_MATTER}
+
+
+def _without_own_signals(line: str) -> str:
+    """A program that `make` starts ignores glibc's own signals, until its first thread. No node notices that."""
+    name, _, value = line.partition(":")
+    return f"{name}:{int(value, 16) & ~_SIGNALS_OF_GLIBC:x}" if name == "SigIgn" else line
 
 
 def _content(path: str) -> bytes:

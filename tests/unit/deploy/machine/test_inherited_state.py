@@ -66,3 +66,14 @@ assert inherited_state(os.environ) == before
 """
     environment = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}
     subprocess.run([sys.executable, "-c", program], env=environment, check=True)
+
+
+def test_the_first_thread_of_a_program_that_make_started_changes_nothing() -> None:
+    program = (
+        "import sys, threading; from klamm.deploy.machine.inherited_state import inherited_state as state;"
+        "before = state({}); threading.Thread(target=int).start(); sys.exit(state({}) != before)"
+    )
+    pid = os.posix_spawn(
+        sys.executable, [sys.executable, "-P", "-c", program], os.environ, setsigdef=()
+    )  # as make does
+    assert os.waitpid(pid, 0)[1] == 0
