@@ -67,7 +67,7 @@ async def measure(servers: str) -> None:
 
 
 def main() -> None:
-    with LocalCluster(brokers=1, controllers=1) as cluster:
+    with LocalCluster(brokers=1, controllers=1, spare=False) as cluster:
         fill(cluster.bootstrap_servers)
         asyncio.run(measure(cluster.bootstrap_servers))
 

@@ -236,7 +236,7 @@ async def measure_over(lines: list[Line], cluster: LocalCluster, groups: int, si
 
 def main() -> None:
     groups, size, seconds = (int(argument) for argument in (*sys.argv[1:], *("1000", "10", "15")[len(sys.argv) - 1 :]))
-    with LocalCluster(brokers=1, controllers=1) as cluster:
+    with LocalCluster(brokers=1, controllers=1, spare=False) as cluster:
         asyncio.run(measure(cluster, groups, size, seconds))
 
 

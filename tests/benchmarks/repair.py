@@ -62,7 +62,7 @@ def produce(cluster: LocalCluster) -> float:
 
 def repair(megabytes: int) -> None:
     settings = {"log.scrub.bytes.per.second": str(1 << 30), "log.scrub.interval.ms": "1000"}
-    with LocalCluster(brokers=3, controllers=1, broker_config=settings) as cluster:
+    with LocalCluster(brokers=3, controllers=1, broker_config=settings, spare=False) as cluster:
         fill(cluster, megabytes)
         paths = sorted((cluster.layout.node(2).data_folder / "t-0").glob("*.log"))
         size = sum(path.stat().st_size for path in paths)
@@ -79,7 +79,7 @@ def scrub() -> None:
     seconds: dict[bool, list[float]] = {False: [], True: []}
     for is_on in (False, True) * TURNS:
         settings = {"log.scrub.interval.ms": "1"} if is_on else {"log.scrub.bytes.per.second": "0"}
-        with LocalCluster(brokers=3, controllers=1, broker_config=settings) as cluster:
+        with LocalCluster(brokers=3, controllers=1, broker_config=settings, spare=False) as cluster:
             fill(cluster, 60)
             before = metric(cluster, "klamm_scrubbed_bytes_total")
             seconds[is_on].append(produce(cluster))

@@ -50,7 +50,7 @@ def produce(producer: Producer) -> list[float]:
 def main() -> None:
     waits_ms: dict[str, list[float]] = {"without scrapes": [], "with scrapes": []}
     scrapes = []
-    with LocalCluster(brokers=1, controllers=1, combined=True) as cluster:
+    with LocalCluster(brokers=1, controllers=1, combined=True, spare=False) as cluster:
         fill(cluster.bootstrap_servers)
         (url,) = cluster.metrics_urls
         with (

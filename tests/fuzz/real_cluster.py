@@ -105,7 +105,7 @@ def main() -> int:
     parser.add_argument("--frames", type=int, default=100_000)
     parser.add_argument("--seed", type=int, default=0)
     given = parser.parse_args()
-    with LocalCluster(1, 1, secure=True) as cluster:
+    with LocalCluster(1, 1, secure=True, spare=False) as cluster:
         for operation in ("read", "write"):
             for topic in _TOPICS[:2]:
                 cluster.allow("app", operation, topic=topic)

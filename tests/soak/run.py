@@ -197,7 +197,7 @@ def main() -> int:
     minutes, restarts = arguments.minutes, arguments.restarts
     with (
         tempfile.TemporaryDirectory(prefix="klamm-soak-") as folder,
-        LocalCluster(broker_config=BROKER_CONFIG, controller_config=CONTROLLER_CONFIG) as cluster,
+        LocalCluster(broker_config=BROKER_CONFIG, controller_config=CONTROLLER_CONFIG, spare=False) as cluster,
     ):
         sampler, errors, marks, facts = soak(cluster, minutes, restarts, Path(folder), arguments.rate)
     duration_s = 60 * minutes

@@ -45,6 +45,7 @@ class Klamm:
     def __init__(self, brokers: int, settings: Mapping[str, str] | None = None) -> None:
         """With more `settings` for the brokers, if there are any."""
         controllers, settings = 3 if brokers > 1 else 1, {**OFFSETS_TOPIC, **(settings or {})}
+        os.environ["KLAMM_SPARE_CLUSTER"] = "0"  # it would compete; earlier builds do not know `spare=False`
         self.local = LocalCluster(brokers=brokers, controllers=controllers, combined=True, broker_config=settings)
 
     @property

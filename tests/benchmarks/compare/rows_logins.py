@@ -51,7 +51,7 @@ def logins(work: Work) -> Iterator[Sample]:
 @contextmanager
 def _broker() -> Iterator[str]:
     """The address of a new broker with a user and a topic."""
-    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=SETTINGS) as cluster:
+    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=SETTINGS, spare=False) as cluster:
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
             admin.set_password(USER, PASSWORD, "SCRAM-SHA-256")
             admin.create_topics([NewTopic("records", 1)])

@@ -54,7 +54,7 @@ def _add_partitions(cluster: LocalCluster, topic: str, count: int) -> None:
 
 
 def _partitions() -> Iterator[Point]:
-    with LocalCluster(combined=True) as cluster:
+    with LocalCluster(combined=True, spare=False) as cluster:
         count = 0
         for size in (10, 100, 1_000, 3_000):
             _add_partitions(cluster, f"up-to-{size}", size - count)
@@ -64,7 +64,7 @@ def _partitions() -> Iterator[Point]:
 
 def _brokers() -> Iterator[Point]:
     for size in (3, 6, 12, 24):
-        with LocalCluster(brokers=size, controllers=3, combined=True) as cluster:
+        with LocalCluster(brokers=size, controllers=3, combined=True, spare=False) as cluster:
             _add_partitions(cluster, "t", 10 * size)
             yield _idle(size, Usage.of(cluster))
 
@@ -72,7 +72,7 @@ def _brokers() -> Iterator[Point]:
 def _clients() -> Iterator[Point]:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 8_192), most))
-    with LocalCluster(brokers=1, controllers=1, combined=True) as cluster:
+    with LocalCluster(brokers=1, controllers=1, combined=True, spare=False) as cluster:
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
             admin.create_topics([NewTopic("t", 4, 1)])
         usage = Usage.of(cluster)
@@ -87,7 +87,7 @@ def _clients() -> Iterator[Point]:
 
 def _groups() -> Iterator[Point]:
     settings = {"group.initial.rebalance.delay.ms": "0"}
-    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=settings) as cluster:
+    with LocalCluster(brokers=1, controllers=1, combined=True, broker_config=settings, spare=False) as cluster:
         yield from asyncio.run(_beating_groups(cluster))
 
 
