@@ -23,7 +23,7 @@ def commands(text: str = TEXT) -> set[str]:
     return {line.partition(" #")[0].strip() for line in lines if line.strip()} | set(filter(_COMMAND.match, quoted))
 
 
-def program(opening: str) -> str:
+def program(opening: str, text: str = TEXT) -> str:
     """The one Python program that begins with this text."""
-    [found] = [block for kind, block in _BLOCK.findall(TEXT) if kind == "python" and block.startswith(opening)]
+    [found] = [block for kind, block in _BLOCK.findall(text) if kind == "python" and block.startswith(opening)]
     return found
