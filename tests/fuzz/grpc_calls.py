@@ -25,6 +25,7 @@ _BITS: Final = {
     FieldDescriptor.TYPE_INT64: ("int64", -1),
     FieldDescriptor.TYPE_UINT32: ("int32", 0),
     FieldDescriptor.TYPE_UINT64: ("int64", 0),
+    FieldDescriptor.TYPE_FIXED64: ("int64", 0),
     FieldDescriptor.TYPE_SINT32: ("int32", -1),
     FieldDescriptor.TYPE_SINT64: ("int64", -1),
     FieldDescriptor.TYPE_ENUM: ("int32", -1),

@@ -17,6 +17,7 @@ MARKER = re.compile(r"# client case: (\S+)")
 LIBRARIES = re.compile(r"librdkafka|kafka-python|aiokafka|franz-go|sarama|kafkajs|kafka-go", re.IGNORECASE)
 ONLY_EXPLAIN = {
     INDEX,
+    "broker/kafka/route.py",
     "broker/log/errors.py",
     "broker/replication/batches/batch_preparation.py",
     "broker/replication/refused_batches.py",

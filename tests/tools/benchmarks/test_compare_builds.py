@@ -172,12 +172,13 @@ def test_a_cluster_of_another_environment_does_what_one_of_this_does() -> None:
         assert cluster.sdk_servers != cluster.servers
         cluster.start()
         assert cluster.active_controller() == 1
-        (first,) = cluster.pids()
+        first = cluster.pids()
+        assert len(first) == 2, "the node and its launcher"
         cluster.kill(1)
         assert cluster.pids() == []
         assert not cluster.quorum_is_whole()
         cluster.start_node(1)
-        assert cluster.pids() not in ([], [first])
+        assert cluster.pids() not in ([], first)
         with pytest.raises(BuildError, match=r"kill: .*7"):
             cluster.kill(7)
         cluster.stop()

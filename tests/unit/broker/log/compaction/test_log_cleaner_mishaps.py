@@ -84,10 +84,10 @@ def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
     path = next(iter(disk.log.segments)).path
     opened = disk.disk.open
 
-    def refuse(name: str, *, create: bool = False) -> int:
+    def refuse(name: str, **options: bool) -> int:
         if name == path:
             raise OSError(errno.EIO, "bad sector") if mishap == "disk" else AssertionError("a bug in the codec")
-        return opened(name, create=create)
+        return opened(name, **options)
 
     monkeypatch.setattr(disk.disk, "open", refuse)
     assert min(run_in_line(disk.manager.cleaner._ranking()))[-1] == KEY
