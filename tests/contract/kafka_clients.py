@@ -20,8 +20,6 @@ READ_SECONDS_MAX = 30.0
 NEVER_FENCED_ALIVE = {"broker.session.timeout.ms": "60000"}
 """For controllers of tests that kill brokers. A dead broker is noticed by its broken connection. One that a busy
 machine only holds up keeps its partitions, so that clients meet no other faults than those of the test."""
-YESTERDAY_MS = int(time.time() - 24 * 3600) * 1000
-"""A timestamp that a test chooses. Retention may delete records from more than a week ago before they are read."""
 _POLL_MS = 100
 _JOIN_MS = 10_000
 

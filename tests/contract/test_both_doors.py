@@ -6,8 +6,9 @@ import pytest
 from confluent_kafka import Consumer as ConfluentConsumer
 from confluent_kafka import Producer as ConfluentProducer
 from confluent_kafka import TopicPartition as ConfluentPartition
-from contract.kafka_clients import YESTERDAY_MS, read, read_confluent
+from contract.kafka_clients import read, read_confluent
 from harness.metadata_everywhere import wait_until_known_everywhere
+from harness.record_batches import YESTERDAY_MS
 from kafka import KafkaConsumer
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster

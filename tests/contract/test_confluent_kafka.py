@@ -20,7 +20,8 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from contract.kafka_clients import YESTERDAY_MS, create_topic, poll_all_until, read_confluent
+from contract.kafka_clients import create_topic, poll_all_until, read_confluent
+from harness.record_batches import YESTERDAY_MS
 from harness.waiting import wait_for
 
 pytestmark = pytest.mark.integration

@@ -6,6 +6,7 @@ import json
 
 import pytest
 from contract.kafka_clients import create_topic, poll_all_until, read
+from harness.record_batches import YESTERDAY_MS
 from harness.waiting import wait_for
 from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.integration
 def produce(servers: str, topic: str, count: int, *, first: int = 0, partition: int | None = None) -> None:
     producer = KafkaProducer(bootstrap_servers=servers)
     for number in range(first, first + count):
-        producer.send(topic, b"%d" % number, partition=partition, timestamp_ms=1_000 * (number + 1))
+        producer.send(topic, b"%d" % number, partition=partition, timestamp_ms=YESTERDAY_MS + 1_000 * (number + 1))
     producer.flush()
     producer.close()
 
@@ -85,9 +86,9 @@ def test_assign_position_seek_and_end(servers: str, name: str) -> None:
     assert consumer.position(partition) == 10
     assert consumer.beginning_offsets([partition]) == {partition: 0}
     assert consumer.end_offsets([partition, TopicPartition(name, 0)]) == {partition: 10, TopicPartition(name, 0): 0}
-    found = consumer.offsets_for_times({partition: 5_500})[partition]
-    assert (found.offset, found.timestamp) == (5, 6_000)
-    assert consumer.offsets_for_times({partition: 50_000})[partition] is None
+    found = consumer.offsets_for_times({partition: YESTERDAY_MS + 5_500})[partition]
+    assert (found.offset, found.timestamp) == (5, YESTERDAY_MS + 6_000)
+    assert consumer.offsets_for_times({partition: YESTERDAY_MS + 50_000})[partition] is None
     consumer.pause(partition)
     consumer.seek_to_beginning(partition)
     assert consumer.poll(timeout_ms=200) == {}

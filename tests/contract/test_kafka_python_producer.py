@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-from contract.kafka_clients import YESTERDAY_MS, create_topic, read
+from contract.kafka_clients import create_topic, read
+from harness.record_batches import YESTERDAY_MS
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 pytestmark = pytest.mark.integration

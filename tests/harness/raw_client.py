@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import grpc
 import psutil
 from crc32c import crc32c
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.deploy.local import LocalCluster
 from klamm.proto.broker_pb2 import (
     FetchRequest,
@@ -27,7 +27,6 @@ from klamm.proto.records.batch import batches, check_batch
 
 CALL_SECONDS = 10.0
 """No call of a test may take longer: the broker must answer whatever a client sends."""
-NOW_MS = 1_700_000_000_000
 
 _CRC_OFFSET, _CRC_START = 17, 21
 HEADER_FIELDS = {
@@ -45,7 +44,7 @@ HEADER_FIELDS = {
 def lying_batch(
     values: Sequence[bytes] = (b"a", b"b", b"c"),
     *,
-    timestamps: Sequence[int] | int = NOW_MS,
+    timestamps: Sequence[int] | int = YESTERDAY_MS,
     compression: int = 0,
     sign: bool = True,
     **fields: int,

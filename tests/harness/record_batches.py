@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Any
 
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import new_builder
+
+YESTERDAY_MS = int(time.time() - 24 * 3600) * 1000
+"""The timestamp to choose for a real broker, whose retention may delete older records before the test reads them."""
 
 
 def record_batch(

@@ -12,8 +12,8 @@ from itertools import count, islice
 
 import pytest
 from harness.klamm_command import run_klamm
-from harness.raw_client import CALL_SECONDS, NOW_MS, lying_batch, node_log, raw_leader, served_offsets
-from harness.record_batches import record_batch
+from harness.raw_client import CALL_SECONDS, lying_batch, node_log, raw_leader, served_offsets
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import (
     Admin,
     AsyncAdmin,
@@ -188,7 +188,7 @@ def test_record_above_max_message_bytes(cluster: LocalCluster, admin: Admin) -> 
         with pytest.raises(MessageSizeTooLargeError, match="max_request_size"):
             producer.send("small-messages", bytes(2_000_000)).get(timeout=CALL_SECONDS)
     with raw_leader(cluster, "small-messages") as broker:
-        response = broker.produce("small-messages", bytes(record_batch([bytes(2_000)], timestamps=NOW_MS)))
+        response = broker.produce("small-messages", bytes(record_batch([bytes(2_000)], timestamps=YESTERDAY_MS)))
         assert response.error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert re.search(r"2\d\d\d bytes.*max\.message\.bytes.*2000", response.error_message)
     with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
@@ -197,7 +197,7 @@ def test_record_above_max_message_bytes(cluster: LocalCluster, admin: Admin) -> 
         assert [len(record.value) for record in islice(consumer, 4)] == [100, 1_500, 1_500, 200]
 
 
-_GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=NOW_MS))
+_GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=YESTERDAY_MS))
 
 
 @pytest.mark.parametrize(
@@ -254,7 +254,7 @@ def test_batch_that_is_not_what_its_header_says(
 
 @pytest.fixture(scope="module")
 def shared_topic(admin: Admin) -> str:
-    configs = {"message.timestamp.after.max.ms": "3600000", "retention.ms": "-1"}  # `NOW_MS` is long ago
+    configs = {"message.timestamp.after.max.ms": "3600000"}
     admin.create_topics([NewTopic("raw", 1, 1, topic_configs=configs)])
     return "raw"
 
@@ -276,13 +276,13 @@ def test_record_count_that_lies_consistently_is_the_consumers_to_find(
     """
     name = f"lies-{compression}"
     values = [bytes(200), bytes(200), bytes(200)]
-    lie = bytearray(record_batch(values, timestamps=NOW_MS, compression=compression))
+    lie = bytearray(record_batch(values, timestamps=YESTERDAY_MS, compression=compression))
     with raw_leader(cluster, shared_topic) as broker:
         for announced in (5, 2):
             assert broker.produce(shared_topic, _with_counts(lie, announced)).error_code == ErrorCode.INVALID_RECORD
     cluster = trusting_cluster
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-        admin.create_topics([NewTopic(name, 1, 1, topic_configs={"retention.ms": "-1"})])
+        admin.create_topics([NewTopic(name, 1, 1)])
     partition = TopicPartition(name, 0)
     with raw_leader(cluster, name) as broker:
         assert broker.produce(name, _GOOD).base_offset == 0

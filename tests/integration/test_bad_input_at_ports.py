@@ -15,7 +15,6 @@ import grpc
 import pytest
 from harness.raw_client import (
     CALL_SECONDS,
-    NOW_MS,
     RawBroker,
     fetch_partition,
     lying_batch,
@@ -23,7 +22,7 @@ from harness.raw_client import (
     raw_leader,
     resident_bytes,
 )
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.proto import broker_pb2, controller_pb2, raft_pb2, replication_pb2, transactions_pb2
@@ -55,7 +54,7 @@ def cluster() -> Iterator[LocalCluster]:
 def _assert_served(cluster: LocalCluster) -> None:
     """Both nodes do what they are for, each call within its deadline."""
     with raw_leader(cluster, TOPIC) as broker:
-        response = broker.produce(TOPIC, bytes(record_batch([b"value"], timestamps=NOW_MS)))
+        response = broker.produce(TOPIC, bytes(record_batch([b"value"], timestamps=YESTERDAY_MS)))
         assert response.error_code == 0
         assert broker.fetch(TOPIC, response.base_offset).records
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
@@ -253,7 +252,7 @@ def _check_bound(cluster: LocalCluster, before: int) -> None:
 
 
 def test_a_flood_of_fetches_that_is_never_read(cluster: LocalCluster) -> None:
-    batch = bytes(record_batch([random.Random(SEED).randbytes(900_000)], timestamps=NOW_MS))
+    batch = bytes(record_batch([random.Random(SEED).randbytes(900_000)], timestamps=YESTERDAY_MS))
     with raw_leader(cluster, "large") as broker:
         for _ in range(8):
             assert broker.produce("large", batch).error_code == 0

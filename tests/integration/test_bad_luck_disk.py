@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 from harness.klamm_command import run_klamm
-from harness.raw_client import NOW_MS, node_log, raw_broker, served_offsets
-from harness.record_batches import record_batch
+from harness.raw_client import node_log, raw_broker, served_offsets
+from harness.record_batches import YESTERDAY_MS, record_batch
 from integration.acked_records import AckedRecords, wait_for_isr
 from klamm.client import Admin, Consumer, NewTopic
 from klamm.deploy.local import LocalCluster
@@ -118,7 +118,7 @@ def test_rule_27_the_only_replica_on_a_full_disk_refuses_and_serves_what_it_has(
     assert pid is not None
     size = _segment(cluster, 1, records).stat().st_size
     limits = resource.prlimit(pid, resource.RLIMIT_FSIZE, (size + 5_000, resource.RLIM_INFINITY))
-    batch = bytes(record_batch([bytes(10_000)], timestamps=NOW_MS))
+    batch = bytes(record_batch([bytes(10_000)], timestamps=YESTERDAY_MS))
     try:
         with raw_broker(cluster, 1) as broker:
             for _ in range(3):

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.raw_client import raw_broker
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStateError
@@ -34,7 +34,9 @@ def test_rule_10_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(c
         assert cluster.pid_of(leader) and not cluster.is_running(leader)
         with raw_broker(cluster, leader) as deceived, ThreadPoolExecutor() as pool:
             # This client does not hear of the new leader.
-            lost = pool.submit(deceived.produce, "letters", bytes(record_batch([b"lost"])), timeout_ms=1_500)
+            lost = pool.submit(
+                deceived.produce, "letters", bytes(record_batch([b"lost"], timestamps=YESTERDAY_MS)), timeout_ms=1_500
+            )
             producer.send("letters", b"during").get()
             assert lost.result().error_code
         assert cluster.wait_until(lambda: cluster.leader_of("letters") not in (None, leader), what="a new leader")

@@ -10,8 +10,8 @@ import sys
 from collections.abc import Iterator, Sequence
 
 import pytest
-from harness.raw_client import NOW_MS, node_log, raw_broker
-from harness.record_batches import record_batch
+from harness.raw_client import node_log, raw_broker
+from harness.record_batches import YESTERDAY_MS, record_batch
 from integration.acked_records import AckedRecords, wait_for_isr
 from kafka import KafkaProducer
 from klamm.client import Admin, Consumer, NewTopic, TopicPartition
@@ -76,7 +76,7 @@ def _fill(cluster: LocalCluster, topic: str) -> None:
 
 def _fill_partition(cluster: LocalCluster, topic: str, partition: int) -> None:
     leader = cluster.wait_until(lambda: cluster.leader_of(topic, partition), what="a leader")
-    batch = bytes(record_batch([os.urandom(BATCH)], timestamps=NOW_MS))
+    batch = bytes(record_batch([os.urandom(BATCH)], timestamps=YESTERDAY_MS))
     with raw_broker(cluster, leader) as broker:
         while not (response := broker.produce(topic, batch, partition=partition)).error_code:
             pass

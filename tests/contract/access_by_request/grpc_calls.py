@@ -26,7 +26,7 @@ from contract.access_by_request.row import (
     Resources,
     Row,
 )
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.cluster.security.acls import Operation, PatternType, Permission, ResourceType
 from klamm.proto import broker_pb2 as messages
 from klamm.proto import command_pb2 as commands
@@ -50,7 +50,9 @@ def _partition(r: Resources) -> commands.TopicPartitionReference:
 
 
 def _produce(r: Resources) -> messages.ProduceRequest:
-    partition = messages.PartitionProduceRequest(topic=r.name, current_leader_epoch=-1, records=bytes(record_batch()))
+    partition = messages.PartitionProduceRequest(
+        topic=r.name, current_leader_epoch=-1, records=bytes(record_batch(timestamps=YESTERDAY_MS))
+    )
     return messages.ProduceRequest(request_id=1, acks=-1, timeout_ms=_TIMEOUT_MS, partitions=[partition])
 
 

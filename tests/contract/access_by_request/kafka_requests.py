@@ -36,7 +36,7 @@ from contract.access_by_request.row import (
     Resources,
     Row,
 )
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 
 MECHANISM: Final = "SCRAM-SHA-256"
 MEMBER_ID: Final = "AAAAAAAAAAAAAAAAAAAAAQ"
@@ -63,7 +63,7 @@ def _topics(resources: Resources, partitions: str, **of_partition: Any) -> Mappi
 
 
 def _produce(resources: Resources, **batch: Any) -> Mapping[str, Any]:
-    partition = {"index": 0, "records": bytes(record_batch(**batch))}
+    partition = {"index": 0, "records": bytes(record_batch(timestamps=YESTERDAY_MS, **batch))}
     return {"acks": -1, "timeout": _TIMEOUT, "topic_data": [_by_id(resources, partition_data=[partition])]}
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import grpc
 import pytest
-from harness.record_batches import record_batch
+from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.proto import broker_pb2 as pb
 from klamm.proto.broker_pb2_grpc import BrokerStub
@@ -112,7 +112,9 @@ def test_an_error_for_a_whole_command_ends_the_call(klamm: Kit) -> None:
 def test_a_single_produce_of_another_grpc_client_is_hit_too(klamm: Kit) -> None:
     orders = klamm.topic("orders")
     klamm.on("Produce").lose_response()
-    batch = pb.PartitionProduceRequest(topic="orders", current_leader_epoch=-1, records=bytes(record_batch()))
+    batch = pb.PartitionProduceRequest(
+        topic="orders", current_leader_epoch=-1, records=bytes(record_batch(timestamps=YESTERDAY_MS))
+    )
     address = klamm.cluster.layout.node(orders.leader()).address
     with grpc.insecure_channel(address) as channel, pytest.raises(grpc.RpcError) as raised:
         BrokerStub(channel).Produce(pb.ProduceRequest(acks=-1, timeout_ms=30_000, partitions=[batch]), timeout=30)

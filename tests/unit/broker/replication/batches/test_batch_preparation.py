@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 from harness.keyed_logs import Pair, keyed_batch
-from harness.raw_client import NOW_MS, lying_batch
+from harness.raw_client import lying_batch
+from harness.record_batches import YESTERDAY_MS as NOW_MS
 from harness.strange_batches import batch as batch_of
 from harness.strange_batches import record
 from klamm.broker.replication.batches.batch_preparation import BatchPreparation, prepare
