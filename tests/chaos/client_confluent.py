@@ -10,6 +10,7 @@ from typing import Any, Final
 from chaos.client import (
     COMMIT_SECONDS,
     HEARTBEAT_INTERVAL_MS,
+    METADATA_REFRESH_MS,
     POLL_SECONDS,
     REQUEST_TIMEOUT_MS,
     RESPONSE_SECONDS_MAX,
@@ -73,6 +74,7 @@ class ConfluentClient:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "fetch.wait.max.ms": 200,
+            "topic.metadata.refresh.interval.ms": METADATA_REFRESH_MS,
         }
         self._consumer = Consumer(self._consumer_settings)
         self._has_subscribed = False

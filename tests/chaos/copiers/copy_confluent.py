@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from chaos.client import HEARTBEAT_INTERVAL_MS, REQUEST_TIMEOUT_MS, SESSION_TIMEOUT_MS
+from chaos.client import HEARTBEAT_INTERVAL_MS, METADATA_REFRESH_MS, REQUEST_TIMEOUT_MS, SESSION_TIMEOUT_MS
 from chaos.copiers.copy_journal import TRANSACTION_TIMEOUT_MS
 from chaos.copiers.program import CALL_SECONDS, POLL_SECONDS, RECORDS_MAX, Copying
 from chaos.copiers.topics import INPUT, OUTPUT, copy_of, places
@@ -64,6 +64,7 @@ def _copy_as_member(producer: Producer, copying: Copying) -> None:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "fetch.wait.max.ms": 200,
+            "topic.metadata.refresh.interval.ms": METADATA_REFRESH_MS,
         }
     )
     try:
