@@ -53,6 +53,8 @@ FIRST_ELECTION_TURN_MS: Final = 50
 """For controllers on one machine. They start together, and a test waits for their first election."""
 SPARE_SPACE_S: Final = 30
 """How often spare space that was given up is taken again."""
+FIRST_SPARE_SPACE_S: Final = 1
+"""The start does not wait for it, and the cluster of a short test never writes it."""
 FILE_CHECK_S: Final = 60
 """How often the files of the data folder are compared with what is in memory."""
 
@@ -229,7 +231,7 @@ class ControllerServer:
         self._raft.listens_at(self._own_address())
         # The data folder is read before the first call is served, so nobody sees an outdated state.
         await self._raft.start()
-        self._fill_spare_space()
+        self._fill_spare_space_after(FIRST_SPARE_SPACE_S)
         await self._server.start()
         self._keep_running(self._keep_files_whole(), "file-check")
         if self._config.auto_leader_rebalance:
@@ -286,7 +288,11 @@ class ControllerServer:
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:
             self._spare.fill()
-            self._spare_filler = asyncio.get_running_loop().call_later(SPARE_SPACE_S, self._fill_spare_space)
+            self._fill_spare_space_after(SPARE_SPACE_S)
+
+    def _fill_spare_space_after(self, seconds: float) -> None:
+        if self._spare is not None:
+            self._spare_filler = asyncio.get_running_loop().call_later(seconds, self._fill_spare_space)
 
     def _keep_running(self, work: Coroutine[Any, Any, None], name: str) -> None:
         task = asyncio.create_task(work, name=name)

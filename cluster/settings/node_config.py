@@ -113,7 +113,11 @@ class ConfigDefinition:
             self.check_names(properties)
         values: dict[str, Any] = {}
         for name, key in self.keys.items():
-            if name not in found.faulty:
+            if name in found.faulty:
+                continue
+            if name not in properties and not isinstance(key.default, Required):  # most are so, and this is faster
+                values[name] = key.default
+            else:
                 with found.about(name):
                     values[name] = _read(key, properties.get(name))
         if errors is None:

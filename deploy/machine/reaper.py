@@ -17,18 +17,20 @@ from __future__ import annotations
 
 import os
 import select
-import signal
 import sys
 import time
 
 TYPE_CHECKING = False  # importing typing would slow down the start
 if TYPE_CHECKING:
+    import signal
     from collections.abc import Callable
     from typing import TypeVar
 
     import psutil
 
     T = TypeVar("T")
+else:
+    import _signal as signal  # `signal` only adds enums to it, and would double the time of the start
 
 TOKEN_VARIABLE = "KLAMM_CLUSTER_TOKEN"
 """Set in the environment of all nodes. It identifies nodes that were started but not yet reported."""
@@ -137,12 +139,26 @@ def _kill(nodes: set[tuple[int, str]], token: str) -> bool:
 
 
 def _remove(folder: str) -> bool:
-    if not os.path.lexists(folder):
-        return True
-    import shutil  # imported here, because it takes longer than everything else, and the owner waits for the start
-
-    shutil.rmtree(folder, ignore_errors=True)
+    """As `shutil.rmtree`, whose import takes longer than everything else here. It follows no link, either."""
+    if os.path.isdir(folder) and not os.path.islink(folder):
+        _try(_empty, folder)
+        _try(os.rmdir, folder)
     return not os.path.lexists(folder)
+
+
+def _empty(folder: str) -> None:
+    for _, folders, files, descriptor in os.fwalk(folder, topdown=False):
+        for name in (*files, *folders):  # links to folders are among the latter
+            if not _try(os.unlink, name, dir_fd=descriptor):
+                _try(os.rmdir, name, dir_fd=descriptor)
+
+
+def _try(change: Callable[..., None], path: str, **options: int) -> bool:
+    try:
+        change(path, **options)
+    except OSError:
+        return False
+    return True
 
 
 def _stat_fields(pid: int) -> list[str] | None:

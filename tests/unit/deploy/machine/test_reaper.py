@@ -129,6 +129,19 @@ def test_a_reused_pid_is_never_hit() -> None:
         assert not reaper.signal_process(other.pid, start_time, signal.SIGKILL)
 
 
+def test_a_folder_is_removed_without_what_its_links_lead_to(tmp_path: Path) -> None:
+    kept, folder = tmp_path / "kept", tmp_path / "cluster"
+    for each in (kept, folder / "node" / "data"):
+        each.mkdir(parents=True)
+        (each / "file").touch()
+    for name, target in {"to a folder": kept, "to a file": kept / "file", "to nothing": kept / "none"}.items():
+        (folder / "node" / name).symlink_to(target)
+    (tmp_path / "link").symlink_to(kept)
+    assert reaper._remove(str(folder)) and not folder.exists()
+    assert not reaper._remove(str(tmp_path / "link"))
+    assert (kept / "file").exists()
+
+
 def test_a_zombie_counts_as_gone() -> None:
     child = subprocess.Popen([sys.executable, "-I", "-S", "-c", ""])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
