@@ -8,6 +8,8 @@ Stop: hand over every leadership while still serving (rule 26), stop serving, cl
 clean-shutdown marker last.
 
 Workers, if there are any, start and stop at the same time (`workers/processes.py`).
+
+The code for workers, logins and TLS is imported only if the settings ask for them, and then before the broker serves.
 """
 
 from __future__ import annotations
@@ -78,18 +80,18 @@ from .replication.streams.service import ReplicationServicer
 from .replication.streams.transport import GrpcReplicaTransport
 from .rpc.admin import AdminCommands
 from .rpc.connection_watch import ConnectionWatch
-from .rpc.login_guard import LoginGuard
 from .rpc.logins import GrpcLogins
 from .rpc.service import BrokerService
 from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
 from .transactions.subsystem import TransactionSubsystem
-from .workers.processes import Workers
+from .workers.no_workers import NoWorkers
 from .workers.readiness import why_workers_are_missing
 
 if TYPE_CHECKING:
     from .testing.ageing.commands import TimeCommands
     from .testing.agent import Agent
+    from .workers.processes import Workers
 
 logger = logging.getLogger(__name__)
 
@@ -149,9 +151,7 @@ class BrokerServer:
         self._on_waiting = on_waiting
         self._log_dir_lost = log_dir_lost
         self._may_register = may_register
-        self._workers = Workers(
-            config.worker_ids, config.properties, self.request_stop, log_dir_lost=log_dir_lost, testing=testing
-        )
+        self._workers = self._prepare_workers(testing)
         self._agent: Agent | None = None
         self._moved_time: TimeCommands | None = None
         self._routes: Callable[[int, int], Routes] = plain_routes
@@ -176,6 +176,16 @@ class BrokerServer:
         self._kafka_ports: dict[str, int] = {}  # by the listeners' names
         self._for_nodes: grpc.aio.Server | None = None  # None: other brokers connect to the port for clients
         self._nodes_port = 0
+
+    def _prepare_workers(self, testing: Path | None) -> Workers | NoWorkers:
+        config = self._config
+        if not config.worker_ids:
+            return NoWorkers()
+        from .workers.processes import Workers
+
+        return Workers(
+            config.worker_ids, config.properties, self.request_stop, log_dir_lost=self._log_dir_lost, testing=testing
+        )
 
     def _prepare_testing(self, control_socket: Path) -> None:
         """No other broker imports these modules."""
@@ -239,8 +249,7 @@ class BrokerServer:
             lambda command, timeout_ms: self._admin_commands().submit(command, timeout_ms),
             connections.logged_in,
         )
-        guards = [LoginGuard(self._logins, connections.expel)] if self._logins.asks else []
-        self._grpc = broker_server(*guards, connections_max=grpc_connections_max())
+        self._grpc = broker_server(*self._guards(connections), connections_max=grpc_connections_max())
         port = self._bind(certificates)
         self._bind_for_nodes(port)
         self._build_services(port)
@@ -276,6 +285,13 @@ class BrokerServer:
             {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
             self._log_manager.disk.gauge.is_full,
         )
+
+    def _guards(self, connections: ConnectionWatch) -> list[grpc.aio.ServerInterceptor]:
+        if not self._logins.asks:
+            return []
+        from .rpc.login_guard import LoginGuard
+
+        return [LoginGuard(self._logins, connections.expel)]
 
     async def _await_brokers(self, count: int) -> None:
         """Whoever starts a new local cluster then need not ask the brokers whether it is ready."""

@@ -9,7 +9,6 @@ import contextlib
 import os
 import subprocess
 import tempfile
-import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -60,7 +59,7 @@ class OwnedCluster:
     def __init__(self, arguments: ClusterArguments) -> None:
         """Reserves the ports, and starts nothing."""
         self.arguments = arguments
-        self._token = uuid.uuid4().hex
+        self._token = os.urandom(16).hex()
         nodes = arguments.controllers + 2 * arguments.brokers
         http = process_count(brokers=arguments.brokers, controllers=arguments.controllers, combined=arguments.combined)
         self._reservations = [PortReservation(arguments.host) for _ in range(nodes + http)]

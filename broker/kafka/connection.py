@@ -15,7 +15,7 @@ import math
 import struct
 from collections import deque
 from functools import partial
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from ...cluster.process.time_slice import TIME_SLICE_SECONDS
 from ...cluster.security.quotas import CONNECTION_CREATION_RATE
@@ -27,9 +27,11 @@ from .framing import FrameReader
 from .listener_context import ListenerContext
 from .outbox import Outbox
 from .route import Parts, Route
-from .sasl_login import SaslLogin
 from .table import APIS
 from .wrong_protocol import recognize
+
+if TYPE_CHECKING:
+    from .sasl_login import SaslLogin
 
 QUEUED_REQUESTS_MAX: Final = 16
 """The broker stops reading from a connection that has more waiting requests than this."""
@@ -126,9 +128,12 @@ class Connection(asyncio.BufferedProtocol):
         if not refusal:
             self._throttle_new(self._limits.pause_for_new(self._listener.name))
         if self._listener.sasl is not None:
-            self._login = SaslLogin(self._listener, self._dispatcher, self._frames, self._transport)
+            login: SaslLogin = self._listener.sasl.new_login(
+                self._listener, self._dispatcher, self._frames, self._transport
+            )
+            self._login = login
             # A connection that came too soon after others must wait first. That is not part of its time for the login.
-            login_refusal = self._login.opened(self, self._throttled_until)
+            login_refusal = login.opened(self, self._throttled_until)
             refusal = refusal or login_refusal
         if refusal:
             self.close(refusal)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from secrets import randbelow
 from typing import TYPE_CHECKING, Any
 
@@ -24,7 +25,6 @@ from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from ..security.login_counts import LoginCounts
-from ..security.sasl.plain import PasswordChecker
 from .client_library import BegunTransaction, ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from ..groups.coordinator import GroupCoordinator
     from ..log.folder.manager import LogManager
     from ..replication.transactions.verification import TransactionVerifier
+    from ..security.sasl.plain import PasswordChecker
     from ..transactions.coordinator import TransactionCoordinator
     from ..transactions.marker_writer import MarkerWriter
 
@@ -68,13 +69,19 @@ class BrokerContext:
     fetch_sessions: FetchSessions = field(default_factory=lambda: fetch_sessions(1000))
     unsent_responses: UnsentResponses = field(default_factory=UnsentResponses)
     topic_descriptions: TopicDescriptions = field(default_factory=TopicDescriptions)
-    password_checker: PasswordChecker = field(default_factory=PasswordChecker)
     login_counts: LoginCounts = field(default_factory=LoginCounts)
     request_times: defaultdict[str, Histogram] = field(default_factory=lambda: defaultdict(Histogram))  # by API
 
     @property
     def image(self) -> Callable[[], MetadataImage]:
         return self.admin.image
+
+    @cached_property
+    def password_checker(self) -> PasswordChecker:
+        """For all listeners with SASL, which ask for it before they serve."""
+        from ..security.sasl.plain import PasswordChecker
+
+        return PasswordChecker()
 
 
 @dataclass(slots=True)

@@ -14,8 +14,6 @@ from typing import Final, Protocol
 from ...cluster.process.held_port import hold_port, release_port
 from ...proto.errors import KafkaError
 from ..listeners import KafkaConfig, ListenerConfig
-from ..security.sasl.credentials import Credentials
-from ..security.sasl.mechanisms import Mechanisms
 from .backlog import PlainAcceptor
 from .connection import Connection
 from .connection_limits import ConnectionLimits
@@ -23,7 +21,6 @@ from .context import BrokerContext
 from .framing import SHARED_BUFFER_BYTES, FrameReader
 from .listener_context import ListenerContext, SaslContext
 from .route import Routes, plain_routes
-from .tls_acceptor import TlsAcceptor
 from .unauthenticated_limits import UnauthenticatedLimits
 
 _BACKLOG: Final = 1024
@@ -84,6 +81,8 @@ class KafkaListener:
             acceptor = PlainAcceptor(bound, new_connection)
             await acceptor.start(_BACKLOG)
             return acceptor
+        from .tls_acceptor import TlsAcceptor
+
         return TlsAcceptor(bound, context, new_connection, self.limits, self.handshakes)
 
     def _connections(self, config: ListenerConfig, broker: BrokerContext) -> Callable[[], Connection]:
@@ -93,8 +92,12 @@ class KafkaListener:
             return partial(
                 self._new_connection, ListenerContext(broker, self.limits, config.name, rules, routes=self._routes)
             )
+        from ..security.sasl.credentials import Credentials
+        from ..security.sasl.mechanisms import Mechanisms
+        from .sasl_login import SaslLogin
+
         mechanisms = Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth)
-        sasl = SaslContext(settings, mechanisms, self.unauthenticated, self._config.request_bytes_max)
+        sasl = SaslContext(settings, mechanisms, self.unauthenticated, self._config.request_bytes_max, SaslLogin)
         context = ListenerContext(broker, self.limits, config.name, rules, sasl, self._routes)
         return partial(self._new_connection, context)
 

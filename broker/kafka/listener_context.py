@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from ..security.principal_rules import DEFAULT_RULES, PrincipalRule
 from ..security.sasl.config import SaslConfig
-from ..security.sasl.mechanisms import Mechanisms
 from .connection_limits import ConnectionLimits
 from .context import BrokerContext
 from .route import Routes, plain_routes
 from .unauthenticated_limits import UnauthenticatedLimits
+
+if TYPE_CHECKING:
+    from ..security.sasl.mechanisms import Mechanisms
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +25,7 @@ class SaslContext:
     mechanisms: Mechanisms
     unauthenticated: UnauthenticatedLimits
     request_bytes_max: int  # once the client has logged in
+    new_login: Callable[..., Any]  # the class `SaslLogin`, which brokers without SASL do not import
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ import logging
 import secrets
 from collections import Counter, OrderedDict
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import grpc
 import grpc.aio
@@ -26,17 +26,15 @@ from ...proto.identifiers import GRPC_LISTENER
 from ...proto.transport.ended_calls import end_call
 from ...proto.transport.login_metadata import LoginMessage
 from ..listeners import ListenerSecurity
-from ..security.cluster_secret import ClusterSecret, Submit
 from ..security.identity import ClientIdentity, identify
 from ..security.login_counts import LoginCounts
-from ..security.login_token import LIFETIME_MS_MAX, LoginTokens
 from ..security.sasl.config import OAUTHBEARER, SaslConfig
-from ..security.sasl.credentials import Credentials
 from ..security.sasl.exchange import Exchange, LoginError, LoginPostponedError, Response
-from ..security.sasl.mechanisms import Mechanisms
-from ..security.sasl.plain import PasswordChecker
 from .errors import Context, abort
 from .peer import client_host
+
+if TYPE_CHECKING:
+    from ..security.cluster_secret import Submit
 
 logger = logging.getLogger(__name__)
 
@@ -77,13 +75,23 @@ class GrpcLogins:
         self.security: Final = security
         self._image = image
         self._clock = clock
-        oauth = None if security.sasl is None else security.sasl.oauth
-        self._tokens = LoginTokens(image, has_provider=oauth is not None)
-        self._secret = ClusterSecret(image, submit)
         self._log = BoundedLog(logger)
-        self._mechanisms = Mechanisms(Credentials(image), PasswordChecker(), oauth)
         self._under_way: Counter[str] = Counter()  # logins by address
         self._begun: OrderedDict[str, _Begun] = OrderedDict()  # by exchange id, oldest first
+        if security.sasl is not None:
+            self._prepare_sasl(security.sasl, submit)
+
+    def _prepare_sasl(self, settings: SaslConfig, submit: Submit) -> None:
+        from ..security.cluster_secret import ClusterSecret
+        from ..security.login_token import LIFETIME_MS_MAX, LoginTokens
+        from ..security.sasl.credentials import Credentials
+        from ..security.sasl.mechanisms import Mechanisms
+        from ..security.sasl.plain import PasswordChecker
+
+        self._tokens = LoginTokens(self._image, has_provider=settings.oauth is not None)
+        self._lifetime_ms_max = LIFETIME_MS_MAX
+        self._secret = ClusterSecret(self._image, submit)
+        self._mechanisms = Mechanisms(Credentials(self._image), PasswordChecker(), settings.oauth)
 
     @property
     def asks(self) -> bool:
@@ -167,7 +175,7 @@ class GrpcLogins:
             raise result.refusal
         if result.login is None:
             return broker_pb2.LoginResponse(auth_bytes=result.token, exchange_id=self._keep(begun))
-        limits = (settings.lifetimes_ms.get(begun.mechanism), result.login.lifetime_ms, LIFETIME_MS_MAX)
+        limits = (settings.lifetimes_ms.get(begun.mechanism), result.login.lifetime_ms, self._lifetime_ms_max)
         lifetime_ms = min(limit for limit in limits if limit)
         expires_ms = self._clock.wall_ms() + lifetime_ms
         if not await self._secret.ensure():  # the client has done nothing wrong, and must not give up

@@ -10,10 +10,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...cluster.process.deferred_import import importable_later
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
@@ -26,7 +28,6 @@ from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
 from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
-from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from .metadata import PRODUCER_EPOCH_MAX, STATE_TITLES
 from .producer_id_supply import ProducerIdSource, ProducerIdSupply
@@ -42,7 +43,13 @@ from .requests import (
     TransactionList,
     TransactionPartition,
 )
-from .shard import TransactionShard, TransactionShardContext
+
+if TYPE_CHECKING:
+    from . import serving
+    from .decisions import Request, Response
+    from .shard import TransactionShard, TransactionShardContext
+else:
+    serving = importable_later(f"{__package__}.serving")
 
 logger = logging.getLogger(__name__)
 
@@ -75,7 +82,7 @@ def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
     )
 
 
-class TransactionCoordinator(Coordinator[TransactionShard]):
+class TransactionCoordinator(Coordinator["TransactionShard"]):
     """Serves all requests about transactional ids. Call `start` before the first metadata."""
 
     def __init__(
@@ -104,22 +111,30 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         self._config = config
         self._older_brokers: set[BrokerId] = set()  # that the log has named
         self._supply = ProducerIdSupply(producer_ids)
-        self._context = TransactionShardContext(
+        self._clock = clock
+        self._markers = markers
+        self._epoch_max = epoch_max
+
+    @cached_property
+    def _context(self) -> TransactionShardContext:
+        """Made for the first shard."""
+        clock, config = self._clock, self._config
+        return serving.TransactionShardContext(
             clock=clock,
             timer=self._timer,
             guard=self._guard,
             append_timeout_ms=_APPEND_TIMEOUT_MS,
             read_bytes=config.load_buffer_size,
-            transactions=TransactionContext(
+            transactions=serving.TransactionContext(
                 wall_ms=clock.wall_ms,
                 is_clock_confirmed=lambda: confirmed_wall_ms(clock) is not None,
                 take_producer_id=self._supply.take,
-                epoch_max=epoch_max,
+                epoch_max=self._epoch_max,
                 expiration_ms=config.transactional_id_expiration_ms,
                 is_crowded=lambda: self._context.id_count > config.max_ids // 2,
                 disconnect_grace_ms=config.disconnect_grace_ms,
             ),
-            markers=markers,
+            markers=self._markers,
         )
 
     async def start(self) -> None:
@@ -127,7 +142,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         self._run_in_background(self._supply.run(), "producer-id-supply")
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
-        return TransactionShard(log, topic_id, self._context)
+        return serving.TransactionShard(log, topic_id, self._context)
 
     def _shard_of(self, transactional_id: str) -> TransactionShard | ErrorCode:
         return self._shard(transactional_id) if transactional_id else ErrorCode.INVALID_REQUEST
@@ -196,13 +211,13 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
 
     def record_heartbeat(self, session: ProducerSession) -> None:
         """A heartbeat has come on the stream."""
-        session.last_heartbeat_ms = self._context.clock.monotonic_ms()
+        session.last_heartbeat_ms = self._clock.monotonic_ms()
 
     async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Response:
         """As `_ask`, with a new producer id at hand if the request may need one."""
         shard = self._shard_of(request.transactional_id)
         if isinstance(shard, ErrorCode):
-            return refused(request, shard)
+            return serving.refused(request, shard)
         entry = shard.entries.get(request.transactional_id)
         metadata = None if entry is None else entry.machine.metadata
         if metadata is None:
@@ -216,7 +231,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
             except KafkaError as error:
                 # Kafka's clients ask again after this error, and may give up after others.
                 retry = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-                return refused(request, retry if error.retriable else error.error_code)
+                return serving.refused(request, retry if error.retriable else error.error_code)
         return await self._ask(request, may_be_new=may_be_new)
 
     async def _ask(
@@ -229,7 +244,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         transactional_id = request.transactional_id
         shard = self._shard_of(transactional_id)
         if isinstance(shard, ErrorCode):
-            return refused(request, shard)
+            return serving.refused(request, shard)
         has_room = self._context.id_count < self._config.max_ids
         if transactional_id in shard.entries or (may_be_new and has_room):
             entry = shard.entry_of(transactional_id)
@@ -238,7 +253,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
                 entry,
                 transaction,
                 lambda ticket, now_ms: transaction.ask(request, ticket, now_ms),
-                lambda error: refused(request, error),
+                lambda error: serving.refused(request, error),
             )
             if entry.last_end_offset != end_offset:
                 return result
@@ -248,10 +263,10 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
             logger.warning(
                 "transactional_id_refused transactional_id=%r max_ids=%d", *(transactional_id, self._config.max_ids)
             )
-            result = refused(request, ErrorCode.POLICY_VIOLATION)
+            result = serving.refused(request, ErrorCode.POLICY_VIOLATION)
         else:
-            result = refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
-        return result if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)
+            result = serving.refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+        return result if await shard.log.still_leads() else serving.refused(request, ErrorCode.NOT_COORDINATOR)
 
     # --- partitions ---
 
@@ -322,7 +337,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
                 for (topic, partition), topic_id in zip(question.partitions, topic_ids, strict=True)
             ],
             verify_only=not question.adds,
-            client_version=EPOCH_BUMPS if question.adds else 1,
+            client_version=serving.EPOCH_BUMPS if question.adds else 1,
         )
         errors = await self.add_partitions(request, question.coordinator_epoch)
         return [_ERRORS_FOR_LEADERS.get(error, error) for error in errors]
@@ -386,7 +401,7 @@ class TransactionCoordinator(Coordinator[TransactionShard]):
         if wanted.running_longer_than_ms is None:
             return True
         started_ms = description.started_ms
-        return started_ms is not None and self._context.clock.wall_ms() - started_ms > wanted.running_longer_than_ms
+        return started_ms is not None and self._clock.wall_ms() - started_ms > wanted.running_longer_than_ms
 
 
 def _is_yes(result: Response) -> bool:

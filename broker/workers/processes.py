@@ -33,7 +33,7 @@ _READY: Final = b"READY "
 
 
 class Workers:
-    """Lives on the broker's event loop. Without `worker_ids`, nothing here does anything or waits."""
+    """Lives on the broker's event loop."""
 
     def __init__(
         self,
@@ -83,8 +83,6 @@ class Workers:
 
         :raises WorkerError: controllers or other brokers would take the workers for brokers on machines of their own
         """
-        if not self._ids:
-            return
         if image.metadata_version < WORKERS_LEVEL:
             raise WorkerError(
                 f"num.workers needs metadata.version {WORKERS_LEVEL}; start the broker without that setting, and run: "

@@ -27,6 +27,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...proto.transport.local_sockets import close_connections_to_nodes
 from ...proto.transport.node_network import NodeNetwork
 from ...proto.transport.tls.certificates import look_at_all, watch_all
+from .deferred_import import import_deferred_later
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
@@ -166,7 +167,10 @@ async def serve(
         loop.add_signal_handler(signal.SIGUSR2, close_connections_to_nodes, config.network.socket_dir.parent)
     if not os.isatty(0):  # on a terminal, this signal means that the terminal was closed
         loop.add_signal_handler(signal.SIGHUP, loop.run_in_executor, None, look_at_all)
-    tasks = [loop.create_task(watch_all(), name="watch-certificates")]
+    tasks = [
+        loop.create_task(watch_all(), name="watch-certificates"),
+        loop.create_task(import_deferred_later(), name="deferred-imports"),
+    ]
     code, node_id = STOPPED, config.node_id
     monitor = Monitor(config.monitoring, node)
     try:

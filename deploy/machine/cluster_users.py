@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,6 +46,8 @@ class ClusterUsers:
 
     def add(self, user: str, password: str | None) -> str:
         """See `LocalCluster.add_user`."""
+        import secrets  # imported here, so that no start waits for it
+
         password = secrets.token_urlsafe() if password is None else password
         if not user or not password:
             raise ValueError("a user needs a name and a password")

@@ -11,7 +11,6 @@ are one process:
 
 from __future__ import annotations
 
-import hashlib
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -243,6 +242,8 @@ def _socket_dir(folder: Path) -> Path:
     # Each process has a directory in it. Older versions had none, and their running clusters stay where they are.
     if directory_of(inside, _LONG_PROCESS) != inside or (fits and inside.is_dir()):
         return inside
+    import hashlib  # imported here, so that few starts wait for it
+
     name = hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:16]
     outside = Path(tempfile.gettempdir()) / f"klamm-sockets-{os.geteuid()}-{name}"
     if directory_of(outside, _LONG_PROCESS) != outside or outside.is_dir():

@@ -11,7 +11,6 @@ that loses its data later can only return with `klamm controller readmit N`.
 from __future__ import annotations
 
 import os
-import uuid
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +24,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
     path = folder / _ID_FILE
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        write_whole(path, uuid.uuid4().hex)
+        write_whole(path, os.urandom(16).hex())
     return path.read_text(encoding="ascii").strip()
 
 

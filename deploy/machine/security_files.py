@@ -12,7 +12,6 @@ Only the user who has started the cluster can read them.
 from __future__ import annotations
 
 import os
-import secrets
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
@@ -78,6 +77,8 @@ def create_secrets(folder: Path, host: str) -> None:
         raise ClusterStateError(
             f"the cluster in {folder} has no users, because it was created without logins; choose another folder"
         )
+    import secrets
+
     from ...proto.transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority  # imports cryptography
 
     (folder / _FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -3,7 +3,8 @@
 `dataclasses` writes the source code of `__init__`, `__eq__` and the others, and compiles it, whenever a module is
 imported. For the modules of a node that is a quarter of the time of all imports. So the launcher gives `dataclasses` an
 `exec` that looks the source code up first. The methods are the same, and if a version of Python makes them in another
-way, this has no effect. `collections` makes the `__new__` of named tuples likewise, with `eval`.
+way, this has no effect. `collections` makes the `__new__` of named tuples likewise, with `eval`, and `typing`
+compiles the annotation of each of their fields.
 
 The file is in `__pycache__`, and is trusted as far as the bytecode beside it.
 """
@@ -17,12 +18,14 @@ import importlib.util
 import marshal
 import os
 import sys
+import typing
 from functools import partial
+from types import CodeType
 from typing import Any, Final
 
 PATH: Final = importlib.util.cache_from_source(__file__).removesuffix(".pyc") + ".methods"
 ENTRIES_MAX: Final = 10_000
-"""Klamm needs about 2,500. A file with more has collected those of many versions, and is begun again."""
+"""Klamm needs about 3,000. A file with more has collected those of many versions, and is begun again."""
 
 
 class DataclassCache:
@@ -37,6 +40,7 @@ class DataclassCache:
         """From now on, the dataclasses and named tuples that this process defines use the cache."""
         vars(dataclasses)["exec"] = partial(self._run, "exec")
         vars(collections)["eval"] = partial(self._run, "eval")
+        vars(typing)["compile"] = self._compile
 
     def save(self) -> None:
         """Writes the file if there is something new. Several processes may do so at once."""
@@ -53,9 +57,13 @@ class DataclassCache:
                 os.unlink(written)
 
     def _run(self, mode: str, source: str, *namespaces: Any) -> Any:
+        return eval(self._compile(source, "<string>", mode), *namespaces)
+
+    def _compile(self, source: str, file_name: str, mode: str) -> CodeType:
         if source not in self._codes:
-            self._codes[source] = marshal.dumps(compile(source, "<string>", mode, dont_inherit=True))
-        return eval(marshal.loads(self._codes[source]), *namespaces)
+            self._codes[source] = marshal.dumps(compile(source, file_name, mode, dont_inherit=True))
+        code: CodeType = marshal.loads(self._codes[source])
+        return code
 
 
 def _read(path: str) -> dict[str, bytes]:

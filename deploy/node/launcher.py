@@ -19,6 +19,7 @@ start threads, and with more than one thread the launcher refuses to fork.
 from __future__ import annotations
 
 import contextlib
+import functools
 import gc
 import importlib
 import os
@@ -30,7 +31,7 @@ from collections.abc import Collection, Iterator
 from types import SimpleNamespace
 from typing import Final
 
-from ...cluster.process.deferred_import import defer_imports, import_deferred
+from ...cluster.process.deferred_import import defer_imports, import_deferred, importable_later
 from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
 from .dataclass_cache import DataclassCache
@@ -45,6 +46,7 @@ SERVERS: Final = {
 }
 """The programs of nodes, and what each of them imports when it has read its configuration."""
 OF_ALL_NODES: Final = (
+    "encodings.ascii",
     "encodings.idna",  # Python imports it when it looks up the first host
     "grpc._utilities",  # gRPC imports it for the first service
     "klamm.cluster.image",
@@ -56,8 +58,21 @@ OF_ALL_NODES: Final = (
     "klamm.proto.transport.channels",
 )
 """Most of what both brokers and controllers import."""
-AT_FIRST_USE: Final = ("klamm.proto.records.codec", "grpc._channel", "encodings.ascii", "encodings.utf_16_be")
+OF_PROTOBUF_ALONE: Final = ("google.protobuf.internal.python_message", "google.protobuf.text_format")
+"""Protobuf imports them, but uses them only without its C extension, or to show a message."""
+AT_FIRST_USE: Final = ("klamm.proto.records.codec", "grpc._channel", "encodings.utf_16_be")
 """What a broker imports when it serves its first clients, besides the routes of their requests."""
+BY_SETTINGS: Final = (
+    "klamm.broker.kafka.sasl_login",
+    "klamm.broker.kafka.tls_acceptor",
+    "klamm.broker.rpc.login_guard",
+    "klamm.broker.security.cluster_secret",
+    "klamm.broker.security.login_token",
+    "klamm.broker.security.sasl.mechanisms",
+    "klamm.broker.workers.processes",
+    "klamm.proto.transport.tls.pem",
+)
+"""What a broker imports at its start if it has logins, TLS or workers."""
 _CONTROLLER: Final = "klamm.controller"
 _OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
 PROGRAM_AT: Final = 3
@@ -186,8 +201,21 @@ def import_shared() -> None:
     with contextlib.suppress(ImportError):
         importlib.import_module("uvloop")
     _import_crc32c()
+    for name in OF_PROTOBUF_ALONE:
+        with contextlib.suppress(ImportError):
+            importable_later(name)
     for name in OF_ALL_NODES:
         importlib.import_module(name)
+    _rehearse_start()
+
+
+@functools.cache
+def _rehearse_start() -> None:
+    """Fills caches that each node would fill again, such as those of regular expressions."""
+    from ...cluster.process.node_main import argument_parser
+
+    argument_parser("", "").parse_args(["--config", "none", "--log-level", "INFO"])
+    process_start_time(os.getpid())
 
 
 def _import_crc32c() -> None:
@@ -221,7 +249,7 @@ def import_ahead(programs: Collection[str]) -> Iterator[object]:
         from ...broker.kafka.route import usual_routes
 
         yield from import_deferred()
-        yield from map(importlib.import_module, AT_FIRST_USE)
+        yield from map(importlib.import_module, (*AT_FIRST_USE, *BY_SETTINGS))
         yield from usual_routes()
 
 

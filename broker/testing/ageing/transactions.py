@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Container
+from typing import TYPE_CHECKING
 
 from ...coordination.shard import ShardState
 from ...transactions.coordinator import TransactionCoordinator
 from ...transactions.metadata import TransactionMetadata
-from ...transactions.shard import TransactionShard
 from .advances import Advances
+
+if TYPE_CHECKING:
+    from ...transactions.shard import TransactionShard
 
 
 def age_transactions(coordinator: TransactionCoordinator, advances: Advances, dead: Container[str]) -> list[str]:

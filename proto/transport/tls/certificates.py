@@ -15,10 +15,12 @@ import weakref
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...errors import KafkaConfigurationError
-from .pem import KeyStore, TrustStore, read_key_store, read_trust_store
+
+if TYPE_CHECKING:
+    from .pem import KeyStore, TrustStore
 
 logger = logging.getLogger(__name__)
 
@@ -174,6 +176,8 @@ class Certificates:
         return _read_all(self._files.key_store), _read_all(self._files.trust_store)
 
     def _load(self, texts: tuple[bytes, bytes]) -> TlsStores:
+        from .pem import read_key_store, read_trust_store  # first by the constructor, and never without TLS
+
         files, now_s = self._files, self._now_s()
         stores = TlsStores(
             _named(files.key_store, lambda: read_key_store(texts[0], files.key_password, now_s)),

@@ -109,7 +109,6 @@ def test_no_worker_registers_with_nodes_that_would_take_it_for_a_machine(
     with pytest.raises(WorkerError, match=message) as raised:
         Workers([BrokerId(1002)], {}, lambda: None).let_register(image)
     assert raised.value.needs_a_human
-    Workers([], {}, lambda: None).let_register(image)
 
 
 def test_a_broker_is_not_ready_without_a_worker_that_has_replicas() -> None:

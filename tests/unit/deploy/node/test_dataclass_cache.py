@@ -6,6 +6,7 @@ import collections
 import dataclasses
 import importlib.util
 import sys
+import typing
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from klamm.deploy.node.dataclass_cache import DataclassCache
 def _restored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dataclasses, "exec", exec, raising=False)
     monkeypatch.setattr(collections, "eval", eval, raising=False)
+    monkeypatch.setattr(typing, "compile", compile, raising=False)
     monkeypatch.setattr(sys, "dont_write_bytecode", False)
 
 
@@ -31,6 +33,7 @@ def _define_and_check(path: Path, default: int) -> None:
     with pytest.raises(dataclasses.FrozenInstanceError):
         point(1).x = 2
     assert collections.namedtuple("Pair", "x y", defaults=[default])(1) == (1, default)
+    assert typing.get_type_hints(typing.NamedTuple("Named", [("x", "int | None")])) == {"x": int | None}
     cache.save()
 
 

@@ -1,0 +1,24 @@
+"""What a broker has instead of `processes.Workers` if it is a single process, so that it need not import that."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...cluster.image import MetadataImage
+
+
+class NoWorkers:
+    """Nothing here does anything or waits."""
+
+    are_serving: Final = True
+    failure: Final = None
+
+    def start(self) -> None: ...
+
+    def let_register(self, image: MetadataImage) -> None: ...
+
+    async def wait_until_serving(self) -> None: ...
+
+    def request_stop(self) -> None: ...
+
+    async def wait_until_ended(self) -> None: ...
