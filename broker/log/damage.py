@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from ...cluster.process.file_system import read_file, remove_if_present, write_file_atomically
-from ...proto.identifiers import Offset
+from ...proto.identifiers import Offset, TopicId
 from ...proto.records.batch import Buffer, batches
 from .checkpoints import DAMAGE_FILE
 from .epoch_cache import EpochCache
@@ -30,7 +30,7 @@ from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
 from .segments.segment_scan import SegmentScan, WholeBatch
-from .wrong_segment import LogKnowledge, believable_bytes, set_file_aside
+from .wrong_segment import LogKnowledge, begins_as_another, believable_bytes, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -62,6 +62,7 @@ class LogDamage:
         epochs: EpochCache,
         gaps: OffsetGaps,
         bounds: Callable[[], tuple[Offset, Offset]],
+        topic_id: Callable[[], TopicId],
     ) -> None:
         """`bounds` returns the log start and the log end."""
         self._storage = storage
@@ -69,6 +70,7 @@ class LogDamage:
         self._epochs = epochs
         self._gaps = gaps
         self._bounds = bounds
+        self._topic_id = topic_id
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
         self.aborts_unknown: tuple[int, int] | None = None
@@ -167,18 +169,55 @@ class LogDamage:
         return found
 
     def check_identity(self, segment: Segment) -> None:
-        """Sets aside a file that was copied over that of a rolled segment. :raises OSError: the disk failed."""
-        summary = segment.summary
-        if summary is None or segment.damage or segment is self._segments.active:
-            return
+        """Notices a file that was copied over that of the segment, and sets it aside; and one that has taken the name
+        of the open file (rule 40). Reads one header, unless something is wrong.
+
+        :raises OSError: the disk failed.
+        """
+        if segment.has_lost_name():
+            if not begins_as_another(segment, self._gaps):
+                # A repair writes the file again in any case. Until then, the name may hold a copy that was put back.
+                if not any(each.segment == segment.base_offset for each in self.ranges):
+                    self.file_differs(segment)
+                return
+            segment.drop_file()
         status = self._storage.file_system.status(segment.path)
-        if status is None:
-            return
-        known = LogKnowledge(summary.end_offset, self._epochs, self._gaps.cleaned_by, is_summary_current=True)
-        kept = believable_bytes(self._storage.file_system, segment, status.size, summary, known)
-        if kept < status.size:
-            set_file_aside(self._storage, segment, summary, kept)
+        if status is not None and (kept := self._believable_bytes(segment, status.size)) < status.size:
+            set_file_aside(self._storage, segment, self._topic_id(), kept)
             self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
+
+    def _believable_bytes(self, segment: Segment, size: int) -> int:
+        summary = segment.summary
+        is_explained = segment in self._differing or (bool(segment.damage) and size <= segment.size)
+        # The summary of the last stop stays when the segment grows, and a roll cannot always write a new one.
+        if summary is None or summary.size != segment.size or segment is self._segments.active or is_explained:
+            return 0 if begins_as_another(segment, self._gaps) else size
+        known = LogKnowledge(summary.end_offset, self._epochs, self._gaps.cleaned_by, is_summary_current=True)
+        return believable_bytes(self._storage.file_system, segment, size, summary, known)
+
+    def check_file(self, segment: Segment) -> bool:
+        """Notices a file that was deleted, shortened or replaced, and then returns False. Reads nothing otherwise.
+
+        :raises OSError: the disk failed.
+        """
+        status = self._storage.file_system.status(segment.path)
+        if status is not None and status.size == segment.size and not segment.has_lost_name():
+            return True
+        if not segment.damage and segment.size:
+            self.examine(self.end_of(segment) - 1)
+        if not segment.damage or (status is None and segment.is_open):
+            self.file_differs(segment)
+        return False
+
+    def is_in_doubt(self, segment: Segment) -> bool:
+        """True if what was just read may have come from another file. `examine` decides.
+
+        :raises OSError: the disk failed.
+        """
+        if begins_as_another(segment, self._gaps):
+            return True
+        # An older version of a compacted segment may begin with the same batch.
+        return self._gaps.allowed and segment is not self._segments.active and not self.check_file(segment)
 
     def scan(self, segment: Segment) -> SegmentScan:
         """Returns a scan of this segment as it is now. It records nothing."""

@@ -84,6 +84,7 @@ class LogDigest:
 
     async def _read_some(self) -> None:
         response = self._response
+        self._check_file(response.next_offset)
         data = self._log.read(Offset(response.next_offset), max_bytes=_READ_BYTES, end_offset=self._committed)
         if not data:  # the rest is a gap, or a batch that is not committed as a whole
             response.next_offset = self._end
@@ -99,6 +100,13 @@ class LogDigest:
             if self._is_done():
                 break
         await self._time_slice.pause()
+
+    def _check_file(self, offset: int) -> None:
+        """A read trusts the open file, but a restart finds the one that has its name."""
+        try:
+            self._log.damage.check_identity(self._log.segments.containing(offset))
+        except OSError as error:
+            raise self._log.storage.error(f"offset {offset} cannot be checked", error) from error
 
     def _is_aborted(self, header: RecordBatchHeader) -> bool:
         if not header.is_transactional or header.is_control:

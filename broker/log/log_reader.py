@@ -140,6 +140,10 @@ class LogReader:
         if self._gaps.allowed and not is_examined and self._has_doubtful_offsets(segment, position, data, trimmed):
             raise DamagedBatchError("a base offset is in doubt")
         if trimmed.end > trimmed.start:
+            # Those who keep up with the end of the log must not pay for a further call of the system.
+            is_tail = position > 0 and len(data) == size_left and segment is self._segments.active
+            if not is_tail and not is_examined and self._damage.is_in_doubt(segment):
+                raise DamagedBatchError("it may be another file")
             self._remember(trimmed.next_offset, segment, position + trimmed.end)
         elif base_offset == offset:
             self._remember(offset, segment, position)
@@ -302,6 +306,7 @@ class LogReader:
         for segment in self._segments:
             if segment.largest[0] < timestamp_ms:
                 continue
+            self._damage.check_identity(segment)
             self.load_indexes(segment)
             lowest = max(segment.time_index.lookup(timestamp_ms), start)
             for item in self._damage.scan(segment).run(*segment.anchor(lowest)):

@@ -29,6 +29,7 @@ from .segments.descriptor_pool import DescriptorPool
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
 from .segments.segment_copy import COPY_SUFFIX, Patch, copy_segment
 from .segments.segment_scan import UNREADABLE, DamagedRange, is_damage
+from .wrong_segment import set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -47,15 +48,16 @@ class LogRepair:
         """Replaces the front of the range by the piece. Returns False if the log has changed since it was fetched."""
         log = self._log
         try:
-            if not self._is_ready() or damaged not in log.damage.ranges:
+            if not self._is_ready():
                 return False
             segment = log.segments.containing(damaged.segment)
+            log.damage.check_identity(segment)
+            if damaged not in log.damage.ranges:
+                return False
             is_last = damaged.end_position == segment.size and damaged.end_offset == log.damage.end_of(segment)
             piece = self._closed(piece) if is_last and piece.next_offset == damaged.end_offset else piece
             self._prepare(damaged, piece)
-            is_lost = segment.is_open and (
-                segment in log.damage.differing or log.storage.file_system.status(segment.path) is None
-            )
+            is_lost = segment.has_lost_name() or (segment.is_open and segment in log.damage.differing)
             has_hole = piece.first_offset > damaged.first_offset  # below the log start
             if not is_lost and not has_hole and self._overwrite(segment, damaged, piece):
                 await self._sync(segment)
@@ -174,6 +176,8 @@ class LogRepair:
         fits = size < room and not self._log.offset_gaps.allowed if is_part else size == room
         if not fits or damaged.reason == UNREADABLE or piece.first_offset < segment.base_offset:
             return False
+        if not damaged.position:
+            segment.first_batch = b""  # a write that fails may leave the old one or the new one
         try:
             write_all(self._log.storage.file_system, segment.descriptor(), piece.records, damaged.position)
             if segment.pread(damaged.position, size) != piece.records:
@@ -186,6 +190,8 @@ class LogRepair:
         ranges = [rest if each == damaged else each for each in segment.damage if each != damaged or is_part]
         self._log.damage.record(segment, ranges)
         segment.forget_first_timestamp()
+        if not damaged.position:
+            segment.first_batch = piece.records[:HEADER_SIZE]
         if not segment.is_indexed(piece.records, damaged.position):
             self._reader.rebuild_indexes(segment, "it was made while batches were damaged", was_damaged=False)
         return True
@@ -274,6 +280,8 @@ class LogRepair:
 
     async def _switch(self, old: Segment, new: Segment, ranges: list[DamagedRange]) -> None:
         log, file_system = self._log, self._log.storage.file_system
+        if old.has_lost_name() and (status := file_system.status(old.path)) is not None and status.size:
+            set_file_aside(log.storage, old, log.topic_id, 0)  # it may be the only copy of something else
         # The system frees a file when its last descriptor is closed, which can take longer than the loop may wait.
         last = None if file_system.status(old.path) is None else file_system.open(old.path, read_only=True)
         try:

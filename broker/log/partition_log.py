@@ -87,7 +87,12 @@ class PartitionLog:
         # the log end up to it were committed, and only other replicas can have them (rule 40).
         self.missing_up_to = Offset(0)
         self.damage = LogDamage(
-            storage, parts.segments, parts.epoch_cache, parts.gaps, lambda: (self.log_start_offset, self.log_end_offset)
+            storage,
+            parts.segments,
+            parts.epoch_cache,
+            parts.gaps,
+            lambda: (self.log_start_offset, self.log_end_offset),
+            lambda: self.topic_id,
         )
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile

@@ -61,7 +61,7 @@ from .segments.segment_summary import SegmentSummary, read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
 from .truncation_mark import TruncationMark
-from .wrong_segment import LogKnowledge, believable_bytes, first_header, set_file_aside
+from .wrong_segment import LogKnowledge, believable_bytes, first_header, learn_first_batch, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -151,6 +151,7 @@ def load_log(
     log = PartitionLog(storage, place.topic_id, config, parts)
     log.damage.load(parts.damage)
     for segment in parts.segments:
+        learn_first_batch(segment)
         if segment.summary is None and segment is not parts.segments.active:
             log.small_files.summarize(segment)
         segment.unload_indexes()  # there may be thousands of unused logs
@@ -394,7 +395,7 @@ class _Loader:
     def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None, kept: int = 0) -> None:
         """The snapshot of the same name may have come with it."""
         self._snapshots.remove_between(segment.base_offset, segment.base_offset + 1)
-        set_file_aside(self._storage, segment, summary, kept)
+        set_file_aside(self._storage, segment, summary.topic_id, kept)
         segment.size = kept
         if following is None:
             self._shorten(f"{segment.path} was not its own segment")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from contextlib import aclosing
 from functools import partial
 from typing import Final, NamedTuple
@@ -126,6 +126,7 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
         checked = await to_the_end(asyncio.to_thread(_check_some, items, position, indexed))
         if log.closed or segment.removed or log.truncations != truncations:
             return
+        log.damage.check_identity(segment)  # it may have been replaced meanwhile
         damaged = confirm_damage(log, segment, checked.suspects)
         is_index_wrong = is_index_wrong or checked.is_index_wrong
         if checked.is_last:
@@ -184,17 +185,21 @@ def confirm_damage(log: PartitionLog, segment: Segment, suspects: list[DamagedRa
     return tuple(confirmed)
 
 
+def check_identities(log: PartitionLog, segments: Iterable[Segment]) -> None:
+    """Notices other files in place of those of these segments. Call it after a thread has read them by their names.
+
+    :raises OSError: the disk failed.
+    """
+    for segment in tuple(segments):
+        if not log.closed and not segment.removed:
+            log.damage.check_identity(segment)
+
+
 def check_files(log: PartitionLog) -> None:
     """Notices files that were deleted, shortened or replaced. Reads nothing but their sizes, unless one is wrong.
 
     :raises OSError: the disk failed.
     """
     for segment in tuple(log.segments):
-        status = log.storage.file_system.status(segment.path)
-        is_hidden = segment is not log.segments.active and log.damage.end_of(segment) <= log.log_start_offset
-        if is_hidden or (status is not None and status.size == segment.size):
-            continue
-        if not segment.damage and segment.size:
-            log.damage.examine(log.damage.end_of(segment) - 1)
-        if not segment.damage or (status is None and segment.is_open):
-            log.damage.file_differs(segment)
+        if segment is log.segments.active or log.damage.end_of(segment) > log.log_start_offset:
+            log.damage.check_file(segment)

@@ -95,6 +95,7 @@ class SmallFiles:
         file_system, data = self._storage.file_system, summary.encode()
         descriptor = file_system.open(segment.summary_path, create=True)
         segment.summary = summary  # even if a later step fails: a truncation must remove the file
+        segment.first_batch = summary.first_batch
         try:
             write_all(file_system, descriptor, data, 0)
             file_system.truncate(descriptor, len(data))

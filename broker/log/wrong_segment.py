@@ -13,7 +13,8 @@ The summary may be the old one of the two. So a file that differs stays if it ca
                   goes if the segment now ends elsewhere
     a cut         batches that lie where the summary's index has them
 
-A file with the summary's size and first batch is not read any further.
+A file with the summary's size and first batch is not read any further. An open log also remembers the first batch of
+each segment, so it notices another file even where there is no summary, or an old one.
 """
 
 from __future__ import annotations
@@ -25,12 +26,15 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from ...cluster.process.file_system import FileSystem, write_all
+from ...proto.identifiers import TopicId
 from ...proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
 from .checkpoints import write_topic_id
 from .epoch_cache import EpochCache
 from .errors import CorruptFileError
 from .folder.names import stray_name
 from .log_storage import LogStorage
+from .offset_gaps import OffsetGaps
+from .segments.bit_flip import is_same_crc
 from .segments.offset_index import OffsetIndex
 from .segments.segment import LOG_SUFFIX, Segment, file_name
 from .segments.segment_scan import SegmentScan, WholeBatch
@@ -40,6 +44,7 @@ logger = logging.getLogger(__name__)
 
 NO_CRC: Final = 0
 _COPY_BYTES: Final = 1 << 20
+_SIZE_MAX: Final = 2**31
 
 
 class LogKnowledge(NamedTuple):
@@ -72,7 +77,7 @@ def first_header(segment: Segment) -> RecordBatchHeader | None:
 
 
 def outer_headers(segment: Segment) -> tuple[bytes, bytes]:
-    """Returns the headers of the first and the last batch, for a new summary. What the old one knows is not read again,
+    """Returns the headers of the first and the last batch, for a new summary. What is known already is not read again,
     because the file may have been replaced since.
 
     :raises OSError, CorruptFileError: the file or its index cannot be read.
@@ -85,39 +90,66 @@ def outer_headers(segment: Segment) -> tuple[bytes, bytes]:
         segment.unload_indexes()
     position = max((at for at, _ in segment.headers(0 if indexed is None else indexed[1])), default=segment.size)
     first, last = (segment.pread_if_possible(at, HEADER_SIZE).ljust(HEADER_SIZE, b"\0") for at in (0, position))
-    return first if old is None else old.first_batch, last
+    return segment.first_batch or first, last
+
+
+def learn_first_batch(segment: Segment) -> None:
+    """Call this when the loader has checked the file and recorded its damage. :raises OSError: the disk failed."""
+    if segment.summary is not None:
+        segment.first_batch = segment.summary.first_batch
+    elif segment.size and segment.whole_until(-1):
+        segment.first_batch = segment.pread_if_possible(0, HEADER_SIZE)
+
+
+def begins_as_another(segment: Segment, gaps: OffsetGaps) -> bool:
+    """True if the file begins with a whole batch that is not the segment's first one, and no stray write explains it.
+
+    :raises OSError: the disk failed.
+    """
+    if not segment.size or len(segment.first_batch) < HEADER_SIZE:
+        return False
+    other = _other_first_batch(segment, segment.first_batch, _SIZE_MAX)
+    return other is not None and (gaps.fit(other.base_offset, segment.base_offset) or _contradicts_index(segment))
+
+
+def _contradicts_index(segment: Segment) -> bool:
+    """True if the index has entries, and the file has none of the batches that a search from its end tries."""
+    try:
+        last = segment.offset_index.last()
+    except CorruptFileError:
+        return False
+    return last is not None and not segment.anchor(last[0] + 1)[0]
 
 
 def believable_bytes(
     file_system: FileSystem, segment: Segment, size: int, summary: SegmentSummary, known: LogKnowledge
 ) -> int:
     """Returns how much of a file of `size` bytes may stay in the log. :raises OSError: the disk failed."""
-    other = _other_first_batch(segment, summary, size)
+    other = _other_first_batch(segment, summary.first_batch, size)
     if other is not None:
         return size if _may_be_later(segment, size, other, summary, known) else 0
     is_compacted = known.cleaned_by > segment.base_offset and not known.is_last
     if size in (0, summary.size) or not is_compacted or _ends_differently(summary, known):
         return size
     found = _read(segment, size, summary)
-    if not found.is_whole or segment.pread_if_possible(size, 1):  # damage; or the open file has lost its name
+    if not found.is_whole or segment.pread_if_possible(size, 1):  # damage; or somebody is still writing the file
         return size
     if found.end_offset < summary.end_offset:
         return _confirmed_bytes(file_system, segment, size, summary)
     return size if _is_compacted_further(found, size, summary, known) else 0
 
 
-def _other_first_batch(segment: Segment, summary: SegmentSummary, size: int) -> RecordBatchHeader | None:
-    """Returns the first batch of the file, if it is whole and not the one that the summary knows."""
+def _other_first_batch(segment: Segment, noted: bytes, size: int) -> RecordBatchHeader | None:
+    """Returns the first batch of the file, if it is whole and not the one with the header `noted`."""
     header = first_header(segment)
-    if header is None or _has_same_crc(header, parse_header(summary.first_batch)):
+    if header is None or _has_same_crc(header, parse_header(noted)):
         return None
     scan = SegmentScan(segment.pread, size, base_offset=header.base_offset, end_offset=None, gaps=False)
     return header if scan.is_whole(0, header.base_offset) else None
 
 
 def _has_same_crc(found: RecordBatchHeader, noted: RecordBatchHeader) -> bool:
-    # One bit may have been flipped when the summary was written, and repaired since.
-    return noted.crc == NO_CRC or (found.crc ^ noted.crc).bit_count() <= 1
+    return noted.crc == NO_CRC or is_same_crc(found.crc, noted.crc)
 
 
 def _may_be_later(
@@ -235,22 +267,23 @@ def _confirmed_bytes(file_system: FileSystem, segment: Segment, size: int, summa
     return confirmed
 
 
-def set_file_aside(storage: LogStorage, segment: Segment, summary: SegmentSummary, kept: int) -> None:
+def set_file_aside(storage: LogStorage, segment: Segment, topic_id: TopicId, kept: int) -> None:
     """Moves the file into a folder like those of `folder/set_aside.py`, and leaves one with its first `kept` bytes.
 
     :raises OSError: the disk failed.
     """
     file_system, parent = storage.file_system, storage.directory.rpartition("/")[0]
-    found = f"{summary} {first_header(segment)} {file_system.status(segment.path)}"
+    found = f"{segment.path} {file_system.file_id(segment.path)} {file_system.status(segment.path)}"
     folder = f"{parent}/{stray_name(storage.topic_partition, hashlib.sha256(found.encode()).hexdigest()[:32])}"
     if not file_system.is_folder(folder):
         file_system.make_folder(folder)
-    write_topic_id(file_system, folder, summary.topic_id)
+    write_topic_id(file_system, folder, topic_id)
     target = f"{folder}/{file_name(segment.base_offset, LOG_SUFFIX)}"
     if kept:
         _move_tail(file_system, segment, kept, target)
     else:
-        segment.close_file()
+        if not segment.has_lost_name():  # otherwise the open file is not the one that goes
+            segment.drop_file()
         file_system.replace(segment.path, target)
         file_system.close(file_system.open(segment.path, create=True))
     segment.remove_summary(even_if_unknown=True)

@@ -69,6 +69,9 @@ class FileSystem(Protocol):
     def status(self, path: str) -> FileStatus | None:
         """Returns None if there is no such file."""
 
+    def is_same_file(self, descriptor: int, path: str) -> bool:
+        """False if the open file was deleted, or another one has taken its name."""
+
     def set_modified(self, path: str, modified_ms: int) -> None:
         """Sets the time of a file's last change."""
 
@@ -134,6 +137,12 @@ class RealFileSystem:
         except FileNotFoundError:
             return None
         return FileStatus(found.st_size, found.st_mtime_ns // 1_000_000)
+
+    def is_same_file(self, descriptor: int, path: str) -> bool:
+        try:
+            return os.path.samestat(os.fstat(descriptor), os.stat(path))
+        except FileNotFoundError:
+            return False
 
     def set_modified(self, path: str, modified_ms: int) -> None:
         os.utime(path, ns=(modified_ms * 1_000_000, modified_ms * 1_000_000))

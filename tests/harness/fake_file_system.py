@@ -280,6 +280,9 @@ class FakeFileSystem:
         file = self.files.get(path)
         return None if file is None else FileStatus(len(file.data), file.modified_ms)
 
+    def is_same_file(self, descriptor: int, path: str) -> bool:
+        return self._open[descriptor][0] is self.files.get(path)
+
     def set_modified(self, path: str, modified_ms: int) -> None:
         self._step()
         self._existing(path).modified_ms = modified_ms

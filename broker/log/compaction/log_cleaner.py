@@ -30,7 +30,7 @@ from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
-from ..scrub import confirm_damage
+from ..scrub import check_identities, confirm_damage
 from ..segments.segment import Segment
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
 from .cleaner_config import LogCleanerConfig
@@ -260,7 +260,8 @@ class LogCleaner:
                     cleaning.map_offsets, dirty, cleanable.first_dirty_offset, cleanable.end_offset, keys_max
                 )
             )
-            if not log.config.compacted or log.closed or log.truncations != truncations:
+            check_identities(log, needed)  # the keys of a foreign file would remove records of the other segments
+            if not log.config.compacted or log.closed or log.truncations != truncations or log.damage:
                 return False
             of_segment = {segment: source for (_, segment), source in zip(parts, sources, strict=True)}
             wanted = [each for each in parts if each[0].base_offset < offsets.end_offset]
@@ -306,6 +307,7 @@ class LogCleaner:
         """Returns None if the log has changed meanwhile."""
         new = cleaned.segment
         if new is not None:
+            check_identities(log, group)  # a damaged log refuses the new segment
             if cleaned.removed_below and not await _note_removal(log, new, cleaned.removed_below, truncations):
                 return None
             if not await to_the_end(log.replace_segments(group, new, truncations)):

@@ -26,6 +26,7 @@ from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..errors import CorruptFileError
 from ..partition_log import PartitionLog
+from ..segments.bit_flip import is_same_crc
 from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import is_damage
 from ..segments.segment_summary import read_summary
@@ -104,8 +105,7 @@ class ForeignFolders:
         start = self._known.log_starts[name]
         base_offset = max((base for base in bases if base is not None and base <= start), default=start)
         crc = self._first_crc(f"{found.directory}/{file_name(base_offset, LOG_SUFFIX)}")
-        # One bit may have been flipped when the checkpoint was written, and repaired since.
-        if crc is None or crc == NO_CRC or (crc ^ facts.first_crc).bit_count() <= 1:
+        if crc is None or crc == NO_CRC or is_same_crc(crc, facts.first_crc):
             return None
         owner = self._owners.get((found.topic_id, crc))
         return None if owner is None else _Foreign(owner, f"its folder had the log of {owner}")

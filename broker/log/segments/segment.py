@@ -71,6 +71,7 @@ class Segment:
         "_close_wanted",
         "_created_ms",
         "_descriptor",
+        "_dropped",
         "_file_system",
         "_first_timestamp",
         "_folder",
@@ -81,6 +82,7 @@ class Segment:
         "base_offset",
         "counted",
         "damage",
+        "first_batch",
         "indexes_unloaded",
         "lacks_timestamps",
         "offset_index",
@@ -119,13 +121,15 @@ class Segment:
         self._first_timestamp: int | None = None
         self._created_ms = now_ms
         self._descriptor = -1
+        self._dropped: tuple[int, ...] = ()  # descriptors that only those who have pinned them still use
         self._pins = 0
         self._close_wanted = False
         self.recently_used = False
         self.removed = False  # no longer part of the log
         self.damage: tuple[DamagedRange, ...] = ()  # in order; `LogDamage` sets it
         self.lacks_timestamps = False  # the time index was made when the damage was there already
-        self.summary: SegmentSummary | None = None  # as in its file
+        self.summary: SegmentSummary | None = None  # as in its file, so it is old if the segment has grown since
+        self.first_batch = b""  # its header, by which the log knows its own file (rule 40); empty if unknown
         self.counted: tuple[int, int] | None = None  # (size, records at that size), if somebody has read them all
         self.indexes_unloaded = False  # an append must load them first
 
@@ -169,6 +173,18 @@ class Segment:
         """Whether it has a descriptor."""
         return self._descriptor >= 0
 
+    def has_lost_name(self) -> bool:
+        """True if its open file was deleted or replaced, so that a restart would not find what is read now."""
+        return self._descriptor >= 0 and not self._file_system.is_same_file(self._descriptor, self.path)
+
+    def drop_file(self) -> None:
+        """Like `close_file`, but the next call opens the path again even while the old file is pinned."""
+        if self._pins and self._descriptor >= 0:
+            self._pool.closed(self)
+            self._dropped += (self._descriptor,)
+            self._descriptor = -1
+        self.close_file()
+
     def pin(self) -> int:
         """Returns the open file for a thread that syncs it. It stays valid until `unpin`."""
         with self._pool.lock:  # another thread may be closing this file to open one of its own
@@ -182,6 +198,10 @@ class Segment:
     def unpin(self) -> None:
         """Ends what `pin` began."""
         self._pins -= 1
+        if self._dropped and not self._pins:
+            dropped, self._dropped = self._dropped, ()
+            for descriptor in dropped:
+                self._file_system.close(descriptor)
         if self._close_wanted and not self._pins:
             self.close_file()
 
@@ -250,6 +270,7 @@ class Segment:
         """
         if not self.size:  # otherwise `must_roll` has loaded them
             self.load_indexes()  # now, because `note` must not fail after the data is written
+            self.first_batch = bytes(data[:HEADER_SIZE])
         written = self._file_system.pwrite(self.descriptor(), data, self.size)
         if written != size:
             write_all(self._file_system, self._descriptor, memoryview(data)[written:], self.size + written)

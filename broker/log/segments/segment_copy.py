@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem, write_all
+from ....proto.records.batch import HEADER_SIZE
 from ..errors import DamagedBatchError
 from .segment import Segment
 from .segment_scan import DamagedRange, SegmentScan
@@ -57,6 +58,7 @@ def copy_segment(
             ranges.append(item)
         else:
             new.note(item.position, item.header.size_bytes, item.header.last_offset, item.header.newest_timestamp)
+    new.first_batch = old.first_batch if patch.position else patch.data[:HEADER_SIZE]
     new.size, new.lacks_timestamps = size, bool(ranges)
     if old_file.has_read_errors_outside(old.damage):
         # The error may pass, and the old file may have the only copy.

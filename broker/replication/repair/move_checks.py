@@ -9,6 +9,7 @@ The controllers leave a reassignment open when all its target replicas are in sy
     was there before, and another was added        never; that one does
 
 In each case it first waits for the repair of the damage that it knows, which still has the other replicas to copy from.
+Its check ends with a look at the files under the names of its segments, which must be those that it wrote or read.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignment
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.transport.cancellation import end_tasks
-from ...log.scrub import scrub_log
+from ...log.scrub import check_files, check_identities, scrub_log
 from ..streams.command_sender import CommandSender, Submit
 
 if TYPE_CHECKING:
@@ -70,6 +71,8 @@ class MoveChecks:
             self._fresh.discard(partition)
         elif partition.log.log_end_offset == 0:
             self._fresh.add(partition)
+        if not image.removing_replicas:
+            self._checked.discard(partition)  # its task may still run when the next move begins
         if not image.removing_replicas or partition in self._tasks or self._is_stopped:
             return
         if self._awaited(partition) is not None:
@@ -100,7 +103,7 @@ class MoveChecks:
                 if partition in self._checked:
                     self.sender.want(partition)
                     await asyncio.sleep(_LOOK_AGAIN_SECONDS)
-                elif partition in self._fresh or await self._read(partition):
+                elif (partition in self._fresh or await self._read(partition)) and _check_files(partition):
                     self._checked.add(partition)
                 else:
                     await asyncio.sleep(_READ_AGAIN_SECONDS)
@@ -136,3 +139,17 @@ class MoveChecks:
 
     def answered(self, asked: list[object], response: CommandResponse) -> list[Partition]:
         return []
+
+
+def _check_files(partition: Partition) -> bool:
+    """Has the log notice files that were deleted or replaced after it wrote or read them. False if it could not."""
+    log = partition.log
+    if log.closed:
+        return False
+    try:
+        check_files(log)
+        check_identities(log, log.segments.from_offset(log.log_start_offset))
+    except OSError as error:
+        logger.warning("log_scrub_failed partition=%s error=%s", partition, error)
+        return False
+    return True

@@ -94,3 +94,22 @@ def test_rule_39_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -
         assert (kept.reason, kept.first_offset, kept.end_offset) == ("precaution", 0, 20)
 
     simulate(4, main)
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_rule_40_a_move_does_not_make_a_foreign_segment_the_only_copy(is_renamed: bool) -> None:
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        await move(world, [1, 2])
+        await world.until(lambda: holders(world) == [1, 2], "the first move ends")
+        disk = world.brokers[1].disk
+        own, foreign = (f"/simulated/broker/orders-{partition}/{0:020}.log" for partition in (0, 1))
+        before, target = disk.contents(), 1 if is_renamed else 3
+        if is_renamed:
+            disk.overwrite(own, None)
+        disk.overwrite(own, before[foreign])
+        await move(world, [target])
+        await world.until(lambda: holders(world) == [target], "the move ends")
+        assert world.brokers[target].disk.contents()[own] == before[own] != before[foreign]
+
+    simulate(4, main)
