@@ -11,6 +11,7 @@ import atexit
 import contextlib
 import os
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -183,12 +184,15 @@ class _Launcher:
                 send_import_ahead(self._socket)
 
     def kill(self) -> None:
-        self._process.kill()
+        """Also kills a branch, which is in its process group. Nodes have their own."""
+        if not self.has_ended:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.pid, signal.SIGKILL)
 
     def end(self) -> None:
         """Ends it at once. Its nodes go on."""
         self._socket.close()
-        self._process.kill()
+        self.kill()
         self._process.wait()
 
     def forget(self) -> None:

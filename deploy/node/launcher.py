@@ -18,65 +18,33 @@ start threads, and with more than one thread the launcher refuses to fork.
 
 from __future__ import annotations
 
-import contextlib
-import functools
 import gc
 import importlib
 import os
-import pkgutil
 import select
 import socket
 import sys
-from collections.abc import Collection, Iterator
-from types import SimpleNamespace
-from typing import Final
+from collections import deque
+from collections.abc import Iterator
+from typing import Final, Literal
 
-from ...cluster.process.deferred_import import defer_imports, import_deferred, importable_later
+from ...cluster.process.deferred_import import defer_imports
 from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
+from .branch import Branch
 from .dataclass_cache import DataclassCache
+from .node_imports import import_ahead, import_package, import_program, import_shared
 from .shown_arguments import show_arguments
 
 assert sys.platform == "linux"  # for mypy: on other systems no launcher is started
 
-SERVERS: Final = {
-    "klamm.controller": "klamm.controller.server",
-    "klamm.broker": "klamm.broker.server",
-    "klamm.deploy.node": "klamm.deploy.node.combined",
-}
-"""The programs of nodes, and what each of them imports when it has read its configuration."""
-OF_ALL_NODES: Final = (
-    "encodings.ascii",
-    "encodings.idna",  # Python imports it when it looks up the first host
-    "grpc._utilities",  # gRPC imports it for the first service
-    "klamm.cluster.image",
-    "klamm.cluster.process.file_system",
-    "klamm.cluster.process.node_main",
-    "klamm.cluster.process.standard_services",
-    "klamm.cluster.topic_config",
-    "klamm.proto.controller_pb2_grpc",
-    "klamm.proto.transport.channels",
-)
-"""Most of what both brokers and controllers import."""
-OF_PROTOBUF_ALONE: Final = ("google.protobuf.internal.python_message", "google.protobuf.text_format")
-"""Protobuf imports them, but uses them only without its C extension, or to show a message."""
-AT_FIRST_USE: Final = ("klamm.proto.records.codec", "grpc._channel", "encodings.utf_16_be")
-"""What a broker imports when it serves its first clients, besides the routes of their requests."""
-BY_SETTINGS: Final = (
-    "klamm.broker.kafka.sasl_login",
-    "klamm.broker.kafka.tls_acceptor",
-    "klamm.broker.rpc.login_guard",
-    "klamm.broker.security.cluster_secret",
-    "klamm.broker.security.login_token",
-    "klamm.broker.security.sasl.mechanisms",
-    "klamm.broker.workers.processes",
-    "klamm.proto.transport.tls.pem",
-)
-"""What a broker imports at its start if it has logins, TLS or workers."""
 _CONTROLLER: Final = "klamm.controller"
 _OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
+
+Received = tuple[LaunchOrder, tuple[int, int, int]]
+"""An order with the descriptors of stdout, stderr and the status pipe."""
 
 
 class Launcher:
@@ -88,6 +56,9 @@ class Launcher:
         self._poll = select.poll()  # unlike epoll it has no descriptor, which a fork would inherit
         self._poll.register(owner, select.POLLIN)
         self._nodes: dict[int, tuple[int, int]] = {}  # pid and status pipe, by pidfd
+        self._branches: dict[int, tuple[Branch, list[int]]] = {}  # with the status pipes of its nodes, by descriptor
+        self._waiting: deque[Received | Literal["import ahead"]] = deque()
+        self._has_owner = True
         self._cache = DataclassCache()
         self._cache.install()
         self._programs: set[str] = set()  # of all orders so far
@@ -95,31 +66,61 @@ class Launcher:
 
     def run(self) -> LaunchOrder | None:
         """Returns None when there are no more orders. In each forked process it returns the order for it."""
-        while True:
-            events = self._poll.poll(None if self._steps_ahead is None else 0)
-            if not events:
+        while self._has_owner:
+            if self._waiting and self._steps_ahead is None:
+                if (own := self._serve()) is not None:
+                    self._close_others()
+                    _become(own[0], *own[1])
+                    return own[0]
+            elif events := self._poll.poll(None if self._steps_ahead is None else 0):
+                for descriptor, _ in events:
+                    self._attend(descriptor)
+            else:
                 self._take_step_ahead()
-            for descriptor, _ in events:
-                if descriptor in self._nodes:
-                    self._collect(descriptor)
-                    continue
-                try:
-                    received = LaunchOrder.receive(self._owner)
-                except ConnectionError:
-                    return None
-                if received is None:
-                    return None
-                if received == IMPORT_AHEAD:
-                    self._steps_ahead = import_ahead(self._programs)
-                    self._poll.unregister(self._owner)  # the next nodes should have all of it
-                    continue
-                order, (stdout, stderr, status_fd) = received
-                if self._fork(order, status_fd):
-                    _become(order, stdout, stderr, status_fd)
-                    return order
+        return None
+
+    def _attend(self, descriptor: int) -> None:
+        if descriptor in self._nodes:
+            self._collect(descriptor)
+        elif descriptor in self._branches:
+            self._adopt(descriptor)
+        else:
+            self._receive()
+
+    def _receive(self) -> None:
+        try:
+            received = LaunchOrder.receive(self._owner)
+        except ConnectionError:
+            received = None
+        if received is None:
+            self._has_owner = False
+        else:
+            self._waiting.append(received)
+
+    def _serve(self) -> Received | None:
+        """Carries out the oldest order. Returns None, except in a new node."""
+        received = self._waiting.popleft()
+        if received == IMPORT_AHEAD:
+            self._steps_ahead = import_ahead(self._programs)
+            self._poll.unregister(self._owner)  # the next nodes should have all of it
+            return None
+        together = [received]
+        try:
+            is_first = _program_of(received) not in self._programs
+            self._prepare_fork(received[0])
+            if is_first and _program_of(received) == _CONTROLLER:
+                together += self._next_controllers()
+            own = self._fork(received) if len(together) == 1 else self._fork_by_branch(together)
+        except Exception as error:  # noqa: BLE001 - whatever it is, a plain start shows it better
+            own = None
+            for _, (_, _, status_fd) in together:
+                _refuse(status_fd, repr(error))
+        if own is None:
+            for _, (stdout, stderr, _) in together:
                 os.close(stdout)
                 os.close(stderr)
-                self._cache.save()
+            self._cache.save()
+        return own
 
     def _take_step_ahead(self) -> None:
         assert self._steps_ahead is not None
@@ -130,42 +131,80 @@ class Launcher:
             self._poll.register(self._owner, select.POLLIN)
             self._cache.save()
 
-    def _fork(self, order: LaunchOrder, status_fd: int) -> bool:
-        """Returns True in the new process, and False in this one."""
-        try:
-            if not self._can_fork:
-                raise RuntimeError("this system does not let a process change its arguments")
-            self._import_for(order)
-            threads = len(os.listdir("/proc/self/task"))
-            if threads != 1:
-                raise RuntimeError(f"the launcher has {threads} threads")
-            os.close(os.pidfd_open(os.getpid()))  # where it is forbidden, the end of a node would not be noticed
-            gc.freeze()  # a collection in a node would write to all these objects, and so copy their pages
-            pid = os.fork()
-        except Exception as error:  # noqa: BLE001 - whatever it is, a plain start shows it better
-            write_status(status_fd, REFUSED, repr(error).replace("\n", " "))
-            os.close(status_fd)
-            return False
-        if pid == 0:
-            self._owner.close()
-            for pidfd, (_, other) in self._nodes.items():
-                os.close(pidfd)
-                os.close(other)
-            return True
+    def _prepare_fork(self, order: LaunchOrder) -> None:
+        """:raises Exception: the node must be started without a launcher"""
+        if not self._can_fork:
+            raise RuntimeError("this system does not let a process change its arguments")
+        self._import_for(order)
+        _check_threads()
+        os.close(os.pidfd_open(os.getpid()))  # where it is forbidden, the end of a node would not be noticed
+        gc.freeze()  # a collection in a node would write to all these objects, and so copy their pages
+
+    def _fork(self, received: Received) -> Received | None:
+        if (pid := os.fork()) == 0:
+            return received
+        self._watch(pid, received[1][2])
+        return None
+
+    def _next_controllers(self) -> Iterator[Received]:
+        """Takes the orders for controllers that are next, as far as they have arrived."""
+        arrived = select.poll()
+        arrived.register(self._owner, select.POLLIN)
+        while self._has_owner and arrived.poll(0):
+            self._receive()
+        while self._waiting and (one := self._waiting[0]) != IMPORT_AHEAD and _program_of(one) == _CONTROLLER:
+            self._waiting.popleft()
+            yield one
+
+    def _fork_by_branch(self, together: list[Received]) -> Received | None:
+        def prepare() -> None:
+            import_program(_CONTROLLER)
+            _check_threads()
+            self._cache.save()
+
+        branch = Branch()
+        number = branch.fork(len(together), prepare)
+        if number is None:
+            self._branches[branch.descriptor] = branch, [status_fd for _, (_, _, status_fd) in together]
+            self._poll.register(branch.descriptor, select.POLLHUP)
+            return None
+        own = together.pop(number)
+        self._waiting.extend(together)  # for `_close_others`
+        return own
+
+    def _adopt(self, descriptor: int) -> None:
+        self._poll.unregister(descriptor)
+        branch, status_fds = self._branches.pop(descriptor)
+        pids = branch.adopt()
+        for pid, status_fd in zip(pids, status_fds, strict=False):
+            self._watch(pid, status_fd)
+        for status_fd in status_fds[len(pids) :]:
+            _refuse(status_fd, "the launcher's branch has failed")
+
+    def _watch(self, pid: int, status_fd: int) -> None:
         pidfd = os.pidfd_open(pid)
         self._nodes[pidfd] = pid, status_fd
         self._poll.register(pidfd, select.POLLIN)
-        return False
+
+    def _close_others(self) -> None:
+        """In a new node: closes what belongs to the launcher and to other nodes."""
+        self._owner.close()
+        others = [*self._nodes, *(status_fd for _, status_fd in self._nodes.values()), *self._branches]
+        others += [status_fd for _, status_fds in self._branches.values() for status_fd in status_fds]
+        others += [descriptor for each in self._waiting if each != IMPORT_AHEAD for descriptor in each[1]]
+        for descriptor in others:
+            os.close(descriptor)
 
     def _import_for(self, order: LaunchOrder) -> None:
-        """The first controller imports its own modules, on another core, while the launcher goes on to the brokers."""
+        """The modules of the first controllers are imported on another core, while the launcher goes on to the brokers:
+        a single one does so itself, and several share a branch."""
         program = order.command[PROGRAM_AT]
         if program == _CONTROLLER and program not in self._programs:
             import_shared()
         else:
             import_program(program)
         if "--testing" in order.command and _OF_TEST_CLUSTERS not in sys.modules:
-            _import_package(_OF_TEST_CLUSTERS)
+            import_package(_OF_TEST_CLUSTERS)
         self._programs.add(program)
 
     def _collect(self, pidfd: int) -> None:
@@ -175,6 +214,20 @@ class Launcher:
         _, status = os.waitpid(pid, 0)
         write_status(status_fd, ENDED, os.waitstatus_to_exitcode(status))
         os.close(status_fd)
+
+
+def _program_of(received: Received) -> str:
+    return received[0].command[PROGRAM_AT]
+
+
+def _check_threads() -> None:
+    if (threads := len(os.listdir("/proc/self/task"))) != 1:
+        raise RuntimeError(f"the launcher has {threads} threads")
+
+
+def _refuse(status_fd: int, reason: str) -> None:
+    write_status(status_fd, REFUSED, reason.replace("\n", " "))
+    os.close(status_fd)
 
 
 def main() -> int:
@@ -193,64 +246,6 @@ def main() -> int:
     sys.argv = [str(program.__file__), *order.command[PROGRAM_AT + 1 :]]
     code: int = program.main()
     return code
-
-
-def import_shared() -> None:
-    """Imports what all kinds of nodes need."""
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as node_main.py does before it imports gRPC
-    with contextlib.suppress(ImportError):
-        importlib.import_module("uvloop")
-    _import_crc32c()
-    for name in OF_PROTOBUF_ALONE:
-        with contextlib.suppress(ImportError):
-            importable_later(name)
-    for name in OF_ALL_NODES:
-        importlib.import_module(name)
-    _rehearse_start()
-
-
-@functools.cache
-def _rehearse_start() -> None:
-    """Fills caches that each node would fill again, such as those of regular expressions."""
-    from ...cluster.process.node_main import argument_parser
-
-    argument_parser("", "").parse_args(["--config", "none", "--log-level", "INFO"])
-    process_start_time(os.getpid())
-
-
-def _import_crc32c() -> None:
-    """To learn its own version, the package imports a parser for e-mail and more, in a twentieth of a node's start."""
-    if "importlib.metadata" not in sys.modules:
-        sys.modules["importlib.metadata"] = SimpleNamespace(version=lambda _: "")  # type: ignore[assignment]
-        try:
-            with contextlib.suppress(ImportError, AttributeError):  # another version needs more, and gets it later
-                importlib.import_module("crc32c")
-        finally:
-            del sys.modules["importlib.metadata"]
-
-
-def _import_package(name: str) -> None:
-    for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
-        importlib.import_module(module.name)
-
-
-def import_program(name: str) -> None:
-    """Imports what a node imports until it is ready."""
-    if name in SERVERS and SERVERS[name] not in sys.modules:
-        import_shared()
-        importlib.import_module(SERVERS[name])
-    importlib.import_module(f"{name}.__main__")
-
-
-def import_ahead(programs: Collection[str]) -> Iterator[object]:
-    """Imports what nodes of these programs would import later, a few milliseconds of it in each step."""
-    yield from map(import_program, programs)
-    if SERVERS["klamm.broker"] in sys.modules:
-        from ...broker.kafka.route import usual_routes
-
-        yield from import_deferred()
-        yield from map(importlib.import_module, (*AT_FIRST_USE, *BY_SETTINGS))
-        yield from usual_routes()
 
 
 def _become(order: LaunchOrder, stdout: int, stderr: int, status_fd: int) -> None:

@@ -13,15 +13,16 @@ from klamm.cluster.process import deferred_import
 
 PROGRAM = """
 import sys, types
-from klamm.deploy.node import launcher
+from klamm.cluster.process.deferred_import import defer_imports
+from klamm.deploy.node import node_imports
 if sys.argv[1] == "launcher":
-    launcher.defer_imports()
+    defer_imports()
 def show():
     print(*(name for name, module in sys.modules.items() if type(module) is types.ModuleType))
-launcher.import_program("klamm.broker")
-launcher._import_package("klamm.broker.testing")
+node_imports.import_program("klamm.broker")
+node_imports.import_package("klamm.broker.testing")
 show()
-list(launcher.import_ahead(["klamm.broker"]))
+list(node_imports.import_ahead(["klamm.broker"]))
 show()
 """
 AT_FIRST_USE = {
