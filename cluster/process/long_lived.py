@@ -5,8 +5,8 @@ it happens when many objects are created at once: when topics are created, or af
 that exist by then live long, so the collector is told to skip them (`gc.freeze`). When many replicas were removed, that
 is undone, because only a collection can free what they leave behind.
 
-While a broker starts, it creates little else. Full collections would take a fifth of that time, so they are put off
-until its replicas are counted for the first time.
+While a broker starts, it creates little else. Collections would take a third of that time, and find next to nothing, so
+they are put off until its replicas are counted for the first time.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import Final
 FEWEST: Final = 500
 """With fewer replicas than this, a collection is short."""
 _THRESHOLDS: Final = gc.get_threshold()
-_PATIENCE_AT_START: Final = 100
-"""Full collections are this many times rarer. They do not cease, because a start may wait for the controllers."""
+_NEW_OBJECTS_AT_START: Final = 1_000_000
+"""Collections do not cease, because a start may wait for the controllers. Ten thousand replicas make fewer objects."""
 
 
 class LongLivedReplicas:
@@ -27,8 +27,7 @@ class LongLivedReplicas:
     def __init__(self) -> None:
         self._passed_over = 0  # the number of replicas at the last freeze
         self._is_starting = True
-        young, middle, old = _THRESHOLDS
-        gc.set_threshold(young, middle, old * _PATIENCE_AT_START)
+        gc.set_threshold(_NEW_OBJECTS_AT_START, *_THRESHOLDS[1:])
 
     def counted(self, replicas: int) -> None:
         """Call this with the current number of replicas."""
@@ -37,7 +36,8 @@ class LongLivedReplicas:
             gc.collect()
             self._passed_over = 0
         if replicas >= max(FEWEST, self._passed_over * 5 // 4):
-            gc.collect(1)  # only young objects, which is quick and finds most garbage
+            if not self._is_starting:
+                gc.collect(1)  # only young objects, which is quick and finds most garbage
             gc.freeze()
             self._passed_over = replicas
         if self._is_starting:

@@ -32,11 +32,11 @@ def nothing_is_passed_over() -> None:
     gc.unfreeze()
 
 
-def test_full_collections_are_put_off_until_the_replicas_are_there() -> None:
+def test_collections_are_put_off_until_the_replicas_are_there() -> None:
     LongLivedReplicas().counted(0)
     usual = gc.get_threshold()
     replicas = LongLivedReplicas()
-    assert gc.get_threshold()[2] > usual[2]
+    assert gc.get_threshold()[0] > usual[0]
     replicas.counted(0)
     assert gc.get_threshold() == usual
 
