@@ -19,6 +19,7 @@ from ..proto.identifiers import (
     NodeId,
     ProducerId,
     TopicId,
+    topic_id_of,
 )
 from ..proto.metadata_pb2 import (
     AccessControlEntryRecord,
@@ -29,7 +30,7 @@ from ..proto.metadata_pb2 import (
 )
 from ..proto.security_pb2 import ClientQuota
 from .broker import KNOWS_WORKERS, BrokerRegistration, Endpoint
-from .invariant import invariant
+from .invariant import InvariantError, invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
     CLUSTER_RESOURCE_NAME,
@@ -243,8 +244,6 @@ class _Replay:
     topic_names: dict[TopicId, str] | None = None
     configs: dict[ConfigResourceKey, Mapping[str, str]] | None = None
     partitions: dict[TopicId, list[PartitionImage]] = field(default_factory=dict)  # of changed topics
-    topic_id_bytes: bytes = b""  # of the last partition, so that its neighbours share one id object
-    topic_id: TopicId | None = None
     partition_count: int = field(init=False)
     cluster_id: str | None = field(init=False)
     controller_id: NodeId | None = field(init=False)
@@ -306,7 +305,7 @@ class _Replay:
         if kind == "partition":
             self._partition(record.partition)
         elif kind == "topic":
-            self._topic(record.topic.name, TopicId(bytes=record.topic.topic_id))
+            self._topic(record.topic.name, topic_id_of(record.topic.topic_id))
         elif kind == "remove_topic":
             self._remove_topic(TopicId(bytes=record.remove_topic.topic_id))
         elif kind == "config":
@@ -410,10 +409,7 @@ class _Replay:
             self._own_configs().pop((CONFIG_RESOURCE_TOPIC, name))
 
     def _partition(self, record: PartitionRecord) -> None:
-        if record.topic_id != self.topic_id_bytes:
-            self.topic_id_bytes = record.topic_id
-            self.topic_id = TopicId(bytes=self.topic_id_bytes)
-        partition = PartitionImage.from_record(record, self.topic_id)
+        partition = PartitionImage.from_record(record)
         partitions = self.partitions.get(partition.topic_id)
         if partitions is None:
             names = self.image.topic_names if self.topic_names is None else self.topic_names
@@ -423,10 +419,11 @@ class _Replay:
             self.partitions[partition.topic_id] = partitions
         if partition.partition < len(partitions):
             partitions[partition.partition] = partition
-        else:
-            invariant(partition.partition == len(partitions), f"partition numbers have a gap: {partition}")
+        elif partition.partition == len(partitions):
             partitions.append(partition)
             self.partition_count += 1
+        else:
+            raise InvariantError(f"partition numbers have a gap: {partition}")
 
     def _config(self, record: ConfigRecord) -> None:
         configs = self._own_configs()

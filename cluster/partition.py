@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple, cast
 
 from ..proto import metadata_pb2
-from ..proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicIdPartition
+from ..proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicIdPartition, topic_id_of
 from .invariant import InvariantError
 
 
@@ -137,11 +137,11 @@ class PartitionImage:
         )
 
     @classmethod
-    def from_record(cls, record: metadata_pb2.PartitionRecord, topic_id: TopicId | None = None) -> PartitionImage:
-        """Decodes a record. Callers that have the `topic_id` may pass it, which saves decoding it again."""
+    def from_record(cls, record: metadata_pb2.PartitionRecord) -> PartitionImage:
+        """Decodes a record."""
         elections = record.elections if record.HasField("elections") else None
         return cls(
-            topic_id=TopicId(bytes=record.topic_id) if topic_id is None else topic_id,
+            topic_id=topic_id_of(record.topic_id),
             partition=record.partition,
             replicas=broker_ids(record.replicas),
             isr=broker_ids(record.isr),

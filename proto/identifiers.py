@@ -5,6 +5,7 @@ Only the wire uses -1 or "" for "none"; inside it is None, and the code that rea
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final, NamedTuple, NewType
 from uuid import UUID
 
@@ -76,6 +77,12 @@ class TopicIdPartition(NamedTuple):
 def worker_ids(node_id: int, count: int) -> tuple[BrokerId, ...]:
     """The ids of the processes that a broker with `num.workers=count` starts. Its own is not among them."""
     return tuple(BrokerId(node_id + number * WORKER_ID_STEP) for number in range(1, count))
+
+
+@lru_cache(maxsize=1_024)
+def topic_id_of(data: bytes) -> TopicId:
+    """The topic id with these 16 bytes. The partitions of a topic share one object, which also compares faster."""
+    return UUID(bytes=data)
 
 
 def optional_topic_id(data: bytes) -> TopicId | None:

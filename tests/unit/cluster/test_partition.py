@@ -110,5 +110,4 @@ SOME = st.lists(st.integers(0, 2**31 - 1).map(BrokerId), max_size=4).map(tuple)
 )
 def test_a_partition_comes_back_from_its_record(partition: PartitionImage) -> None:
     assert PartitionImage.from_record(partition.to_record().partition) == partition
-    assert PartitionImage.from_record(partition.to_record().partition, partition.topic_id) == partition
     assert str(partition)
