@@ -9,7 +9,9 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+import re
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from itertools import pairwise
 from typing import Final
 from uuid import UUID
@@ -21,7 +23,7 @@ from ...cluster.process.file_system import (
     write_all,
     write_file_atomically,
 )
-from ...proto.identifiers import BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicPartition
+from ...proto.identifiers import BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicPartition, topic_id_of
 from .checked_file import read_small_file
 from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
@@ -39,7 +41,10 @@ its bits inverted if the range `hides_timestamps`."""
 TRUNCATION_MARK_MS: Final = 1_000
 """See `truncation_mark.py`."""
 _VERSION: Final = "0"
-_DIGITS_MAX: Final = 19
+_NUMBER: Final = "([0-9]{1,19})"
+_HEAD: Final = re.compile(f"{_VERSION}\n{_NUMBER}\n")
+_OFFSET_LINE: Final = re.compile(f"^([^ \n]*) {_NUMBER} {_NUMBER}$", re.MULTILINE)
+_EPOCH_LINE: Final = re.compile(f"^{_NUMBER} {_NUMBER}$", re.MULTILINE)
 
 
 def encode_offsets(offsets: Mapping[TopicPartition, Offset]) -> bytes:
@@ -49,9 +54,10 @@ def encode_offsets(offsets: Mapping[TopicPartition, Offset]) -> bytes:
 
 def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Offset]:
     """Returns {} if there is no file. :raises CorruptFileError: it is torn."""
-    found = {}
-    for topic, partition, offset in _read_lines(file_system, path, 3):
-        found[TopicPartition(topic, _number(path, partition))] = Offset(_number(path, offset))
+    rows = _read_lines(file_system, path, _OFFSET_LINE) or ()
+    found = {TopicPartition(topic, int(partition)): Offset(int(offset)) for topic, partition, offset in rows}
+    if max(found.values(), default=0) >= 2**63:
+        raise CorruptFileError(f"{path} has a number that is no offset")
     return found
 
 
@@ -74,14 +80,12 @@ def _encode_epochs(entries: Iterable[EpochEntry]) -> bytes:
 
 def read_epochs(file_system: FileSystem, path: str) -> list[EpochEntry] | None:
     """Returns None if there is no file. :raises CorruptFileError: it is torn, or its entries do not increase."""
-    if file_system.status(path) is None:
+    rows = _read_lines(file_system, path, _EPOCH_LINE)
+    if rows is None:
         return None
-    entries = [
-        EpochEntry(LeaderEpoch(_number(path, epoch)), Offset(_number(path, start)))
-        for epoch, start in _read_lines(file_system, path, 2)
-    ]
-    if entries and entries[-1].epoch >= 2**31:
-        raise CorruptFileError(f"{path}: {entries[-1].epoch} is no leader epoch")
+    entries = [EpochEntry(LeaderEpoch(int(epoch)), Offset(int(start))) for epoch, start in rows]
+    if entries and (entries[-1].epoch >= 2**31 or entries[-1].start_offset >= 2**63):
+        raise CorruptFileError(f"{path}: {entries[-1]} is no leader epoch with its offset")
     for before, after in pairwise(entries):
         if after.epoch <= before.epoch or after.start_offset <= before.start_offset:
             raise CorruptFileError(f"{path}: {after} does not follow {before}")
@@ -92,26 +96,21 @@ def _encode_lines(lines: list[str]) -> bytes:
     return ("\n".join([_VERSION, str(len(lines)), *lines]) + "\n").encode()
 
 
-def _read_lines(file_system: FileSystem, path: str, fields: int) -> list[list[str]]:
+def _read_lines(file_system: FileSystem, path: str, line: re.Pattern[str]) -> list[tuple[str, ...]] | None:
+    """Returns the fields of each entry; None if there is no file."""
     try:
         text = read_small_file(file_system, path).decode()
     except FileNotFoundError:
-        return []
+        return None
     except UnicodeDecodeError as error:
         raise CorruptFileError(f"{path} is not text") from error
-    lines = text.split("\n")
-    if lines.pop() != "" or len(lines) < 2 or lines[0] != _VERSION:
-        raise CorruptFileError(f"{path} does not begin with its version or does not end with a whole line")
-    rows = [line.split(" ") for line in lines[2:]]
-    if len(rows) != _number(path, lines[1]) or any(len(row) != fields for row in rows):
-        raise CorruptFileError(f"{path} says {lines[1]} entries and holds {len(rows)}, or one is not whole")
+    head = _HEAD.match(text)
+    if head is None or not text.endswith("\n"):
+        raise CorruptFileError(f"{path} does not begin with its version and count, or does not end with a whole line")
+    rows, count = line.findall(text, head.end()), text.count("\n", head.end())
+    if not len(rows) == count == int(head[1]):
+        raise CorruptFileError(f"{path} says {head[1]} entries and holds {count}, or one is not whole")
     return rows
-
-
-def _number(path: str, text: str) -> int:
-    if not text.isdecimal() or not text.isascii() or len(text) > _DIGITS_MAX or int(text) >= 2**63:
-        raise CorruptFileError(f"{path}: {text[:40]!r} is not a number")
-    return int(text)
 
 
 def encode_uuid(value: UUID) -> str:
@@ -154,15 +153,20 @@ def read_topic_id(file_system: FileSystem, folder: str) -> TopicId | None:
     """Returns None if there is no file. :raises CorruptFileError: it is torn."""
     path = f"{folder}/{PARTITION_METADATA}"
     try:
-        lines = read_small_file(file_system, path).decode().splitlines()
-        version, topic_id = (line.split(": ", 1)[1] for line in lines)
-        if version != _VERSION:
-            raise CorruptFileError(f"{path} has version {version!r}; only {_VERSION} is known")
-        return decode_uuid(topic_id)
+        version, topic_id = _decode_topic_id(read_small_file(file_system, path))
     except FileNotFoundError:
         return None
     except (ValueError, IndexError) as error:
         raise CorruptFileError(f"{path} is torn") from error
+    if version != _VERSION:
+        raise CorruptFileError(f"{path} has version {version!r}; only {_VERSION} is known")
+    return topic_id
+
+
+@lru_cache(maxsize=1)  # a start reads the logs of a topic one after the other
+def _decode_topic_id(data: bytes) -> tuple[str, TopicId]:
+    version, topic_id = (line.split(": ", 1)[1] for line in data.decode().splitlines())
+    return version, topic_id_of(decode_uuid(topic_id).bytes)
 
 
 def write_clean_shutdown(file_system: FileSystem, folder: str, broker_epoch: BrokerEpoch) -> None:

@@ -50,6 +50,7 @@ class FoundDamage(NamedTuple):
     ranges: tuple[DamagedRange, ...] = ()
     producers_unknown_from: int | None = None  # the producers' state lacks batches from this offset on
     aborts_unknown: tuple[int, int] | None = None  # (first, end offset): abort markers there may lack index entries
+    has_file: bool = True  # False: the last process has left no file about damage
 
 
 class LogDamage:
@@ -308,7 +309,7 @@ class LogDamage:
 
     def load(self, found: FoundDamage) -> None:
         """Takes over what the loader has found, and what the last process knew. :raises OSError: the disk failed."""
-        if self._storage.file_system.status(self._path) is not None:
+        if found.has_file and self._storage.file_system.status(self._path) is not None:
             self._read()
         self.lose_state(found.producers_unknown_from, found.aborts_unknown)
         for each in found.ranges:

@@ -61,11 +61,11 @@ class EpochCache:
         """
         if epoch < 0 or start_offset < 0:
             raise ValueError(f"epoch {epoch} cannot start at offset {start_offset}")
-        before = (len(self._epochs), self.latest_epoch, self.latest_start_offset)
+        before = len(self._epochs)
         while self._epochs and self._epochs[-1] > epoch:
             self._pop()
         if self._epochs and self._epochs[-1] == epoch and self._starts[-1] <= start_offset:
-            return before != (len(self._epochs), self.latest_epoch, self.latest_start_offset)
+            return before != len(self._epochs)
         while self._epochs and (self._epochs[-1] >= epoch or self._starts[-1] >= start_offset):
             self._pop()
         self._epochs.append(epoch)

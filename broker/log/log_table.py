@@ -27,6 +27,9 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
         return self._logs[key]
 
+    def __contains__(self, key: object) -> bool:
+        return key in self._logs
+
     def __iter__(self) -> Iterator[TopicIdPartition]:
         return iter(self._logs)
 

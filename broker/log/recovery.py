@@ -16,10 +16,10 @@ from __future__ import annotations
 import logging
 import struct
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 from ...cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
@@ -103,6 +103,13 @@ class LastRun(NamedTuple):
     latest_epoch: EpochEntry | None = None
 
 
+class Listing(NamedTuple):
+    """What the start has read of a log's folder already."""
+
+    names: list[str]
+    summaries: Mapping[str, SegmentSummary]  # by path; only some
+
+
 def create_log(
     file_system: FileSystem,
     pool: DescriptorPool,
@@ -140,13 +147,17 @@ def load_log(
     now_ms: int,
     rebuilt: RebuiltFiles | None = None,
     set_aside: Callable[[LogPlace, Tail], None] | None = None,
+    listing: Listing | None = None,
 ) -> PartitionLog:
     """Opens the log in `place.directory`. `set_aside` is called before records are cut off.
 
     :raises OSError: the disk failed.
     """
     storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
-    loader = _Loader(storage, place, config, last_run, now_ms, set_aside)
+    listing = listing or Listing(file_system.list_folder(place.directory), {})
+    if complete_swaps(file_system, place.directory, listing.names, config, now_ms):
+        listing = Listing(file_system.list_folder(place.directory), {})
+    loader = _Loader(storage, place, config, last_run, now_ms, set_aside, listing)
     parts = loader.load()
     log = PartitionLog(storage, place.topic_id, config, parts)
     log.damage.load(parts.damage)
@@ -159,6 +170,13 @@ def load_log(
     return log
 
 
+@lru_cache(maxsize=256)  # thousands of small logs have the same names
+def _parse_name(name: str) -> tuple[int | None, str, str, bool]:
+    """Returns the offset in a file's name, its suffix, the name of its segment, and whether it is a leftover."""
+    stem, dot, rest = name.partition(".")
+    return offset_named(stem), dot + rest, stem + LOG_SUFFIX, name.endswith(_LEFTOVER_SUFFIXES)
+
+
 class _Loader:
     def __init__(
         self,
@@ -168,6 +186,7 @@ class _Loader:
         last_run: LastRun,
         now_ms: int,
         set_aside: Callable[[LogPlace, Tail], None] | None,
+        listing: Listing,
     ) -> None:
         self._storage = storage
         self._file_system = file_system = storage.file_system
@@ -181,8 +200,9 @@ class _Loader:
         self._unsynced_from = None if last_run.clean or last_run.kept_power else last_run.recovery_point
         self._mark = TruncationMark(file_system, place.directory)
         self._was_marked = self._mark.is_left()
-        self._names = set(self._list())
-        self._offsets = self._tidy(tuple(self._names))
+        self._names = set(listing.names)
+        self._summaries = listing.summaries
+        self._offsets = self._tidy(listing.names)
         self._gaps = OffsetGaps(file_system, place.directory)
         if (damage := self._gaps.load(self._names, prefers_copy=not last_run.had_no_summaries)) is not None:
             storage.note_rebuilt(damage, "its copy")
@@ -253,7 +273,7 @@ class _Loader:
             self._epochs_owed,
             epochs_unsynced=not is_synced and bool(self._epochs_on_disk),
             start_mark=self._start_mark,
-            damage=FoundDamage(found, unknown_from, aborts_unknown),
+            damage=FoundDamage(found, unknown_from, aborts_unknown, DAMAGE_FILE in self._names),
         )
 
     @property
@@ -262,26 +282,18 @@ class _Loader:
 
     # -- the files
 
-    def _list(self) -> list[str]:
-        directory = self._place.directory
-        found = self._file_system.list_folder(directory)
-        if complete_swaps(self._file_system, directory, found, self._config, self._now_ms):
-            return self._file_system.list_folder(directory)
-        return found
-
     def _tidy(self, names: Sequence[str]) -> defaultdict[str, list[int]]:
         """Removes files that were being deleted or were half written, and those of a segment that is gone. Returns the
         offsets in the names of all files, also of these, in order and by suffix.
         """
         offsets = defaultdict[str, list[int]](list)
         for name in sorted(names):
-            stem, dot, rest = name.partition(".")
-            if (offset := offset_named(stem)) is not None:
-                offsets[dot + rest].append(offset)
-            elif dot + rest == LOG_SUFFIX:
+            offset, suffix, segment_name, is_leftover = _parse_name(name)
+            if offset is not None:
+                offsets[suffix].append(offset)
+            elif suffix == LOG_SUFFIX:
                 logger.warning("log_file_ignored partition=%s name=%r", self._name, name)
-            is_orphan = dot + rest in _COMPANION_SUFFIXES and stem + LOG_SUFFIX not in self._names
-            if is_orphan or name.endswith(_LEFTOVER_SUFFIXES):
+            if is_leftover or (suffix in _COMPANION_SUFFIXES and segment_name not in self._names):
                 remove_if_present(self._file_system, f"{self._place.directory}/{name}")
                 self._names.remove(name)
         return offsets
@@ -365,10 +377,11 @@ class _Loader:
 
     def _own_summary(self, segment: Segment, following: int | None) -> SegmentSummary | CorruptFileError:
         """Returns the summary of a segment, or what is wrong with it. A file that is not this segment is set aside."""
+        path = segment.summary_path
         try:
-            if not self._has(segment.summary_path):
-                raise CorruptFileError(f"{segment.summary_path} is missing")
-            summary = read_summary(self._file_system, segment.summary_path)
+            if not self._has(path):
+                raise CorruptFileError(f"{path} is missing")
+            summary = self._summaries.get(path) or read_summary(self._file_system, path)
         except CorruptFileError as error:
             return error
         if summary.base_offset != segment.base_offset:
@@ -377,7 +390,7 @@ class _Loader:
             first = first_header(segment)
             if first is not None and first.crc == summary.first_crc:
                 self._set_file_aside(segment, summary, following)
-            return CorruptFileError(f"{segment.summary_path} is that of another partition")
+            return CorruptFileError(f"{path} is that of another partition")
         self._reached = max(self._reached, summary.end_offset)
         end_offset = self._last_run.recovery_point if following is None and self._last_run.clean else following
         known = LogKnowledge(end_offset, self._checkpoint, self._gaps.cleaned_by, is_last=following is None)

@@ -22,6 +22,8 @@ _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _SET_FILE_LOCK: Final = 37
 """F_OFD_SETLK of Linux, which Python lacks if it was built with an old C library."""
 _SECTOR_BYTES: Final = 512
+_READ_BYTES: Final = 64 * 1024
+"""Python allocates this much for each read, however small the file is."""
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -246,9 +248,11 @@ def read_file(file_system: FileSystem, path: str) -> bytes:
     try:
         parts = []
         position = 0
-        while part := file_system.pread(descriptor, 1 << 20, position):
+        while part := file_system.pread(descriptor, _READ_BYTES, position):
             parts.append(part)
             position += len(part)
+            if position % _SECTOR_BYTES:  # only the end of the file stops a read there, and not a bad sector
+                break
         return b"".join(parts)
     finally:
         file_system.close(descriptor)

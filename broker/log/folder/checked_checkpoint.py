@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from ....cluster.process.file_system import FileSystem
-from ....proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition
+from ....proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition, topic_id_of
 from ..checked_file import read_checked, with_checksum
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
@@ -54,7 +53,6 @@ def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicP
     """:raises FileNotFoundError, CorruptFileError, OSError: as `read_checked`."""
     path = f"{folder}/{CHECKED_CHECKPOINT}"
     found = {}
-    topic_ids: dict[str, TopicId] = {}  # parsing one takes as long as the rest of its line
     try:
         version, *lines = read_checked(file_system, path).decode().splitlines()
         if version != _VERSION:
@@ -64,7 +62,7 @@ def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicP
             start, recovery_point, high_watermark, cleaned_to, missing, epoch, epoch_start, first_crc = map(
                 Offset, map(int, numbers)
             )
-            topic_id = topic_ids.get(text) or topic_ids.setdefault(text, UUID(hex=text))
+            topic_id = topic_id_of(bytes.fromhex(text))
             latest_epoch = None if epoch < 0 else EpochEntry(LeaderEpoch(epoch), epoch_start)
             facts = LogFacts(topic_id, missing, latest_epoch, first_crc)
             log = CheckedLog(start, recovery_point, high_watermark, cleaned_to, facts)

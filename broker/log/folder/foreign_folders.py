@@ -26,10 +26,11 @@ from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..errors import CorruptFileError
 from ..partition_log import PartitionLog
+from ..recovery import Listing
 from ..segments.bit_flip import is_same_crc
 from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import is_damage
-from ..segments.segment_summary import read_summary
+from ..segments.segment_summary import SegmentSummary, read_summary
 from ..wrong_segment import NO_CRC
 from .names import FoundLog, stray_name
 from .offset_checkpoints import CheckpointedOffsets
@@ -56,6 +57,8 @@ class ForeignFolders:
         self._topics: dict[TopicId, str] = {facts.topic_id: name.topic for name, facts in known.facts.items()}
         self._owners = {(facts.topic_id, facts.first_crc): name for name, facts in known.facts.items()}
         self._confirmed: set[TopicPartition] = set()  # by a summary
+        self.listings: dict[TopicPartition, Listing] = {}
+        """What `sort_out` has read of each folder, for the loader."""
         self.lost: dict[TopicPartition, str] = {}
         """The replicas whose folders were set aside, each with a clause that says why."""
 
@@ -80,11 +83,14 @@ class ForeignFolders:
     def _by_summaries(self, found: FoundLog) -> _Foreign | None:
         """One summary of its own clears a folder; the loader deals with single segments of other partitions."""
         name, foreign = found.topic_partition, None
-        for file in sorted(self._file_system.list_folder(found.directory), reverse=True):
+        files, summaries = self._file_system.list_folder(found.directory), dict[str, SegmentSummary]()
+        self.listings[name] = Listing(files, summaries)
+        for file in sorted(files, reverse=True):
             if not file.endswith(SUMMARY_SUFFIX):
                 continue
             with suppress(CorruptFileError):
-                summary = read_summary(self._file_system, f"{found.directory}/{file}")
+                path = f"{found.directory}/{file}"
+                summary = summaries[path] = read_summary(self._file_system, path)
                 if summary.partition == name.partition:
                     self._confirmed.add(name)
                     return None
@@ -100,7 +106,7 @@ class ForeignFolders:
         name, facts = found.topic_partition, self._known.facts.get(found.topic_partition)
         if name in self._confirmed or facts is None or facts.topic_id != found.topic_id or facts.first_crc == NO_CRC:
             return None
-        files = self._file_system.list_folder(found.directory)
+        files = self.listings[name].names
         bases = (offset_named(file.removesuffix(LOG_SUFFIX)) for file in files if file.endswith(LOG_SUFFIX))
         start = self._known.log_starts[name]
         base_offset = max((base for base in bases if base is not None and base <= start), default=start)

@@ -13,6 +13,7 @@ import errno
 import logging
 import os
 import resource
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import replace
@@ -60,6 +61,8 @@ _OPEN_SEGMENTS_MAX: Final = 32_768
 _LOGS_AT_ONCE: Final = 50
 """After loading this many logs, a start decides again whether it needs threads."""
 _BLOCKS_PER_PAGE: Final = 8
+_SLOW_DISK_FACTOR: Final = 3
+"""Threads pay off if loading takes this many times as long as the processor works for it."""
 
 OnLogFailure = Callable[[TopicIdPartition, KafkaStorageError], None]
 OnProgress = Callable[[int, int], None]
@@ -266,7 +269,7 @@ class LogManager:
         :raises KafkaStorageError: the disk failed.
         """
         key = self.logs.key_of(topic_partition)
-        if key is None or key._replace(topic_id=topic_id) in self.logs:
+        if key is None or key.topic_id == topic_id or key._replace(topic_id=topic_id) in self.logs:
             return
         log = self.logs[key]
         summarized = {segment.summary.topic_id for segment in log.segments if segment.summary is not None}
@@ -395,6 +398,7 @@ class LogManager:
                 set_aside=partial(
                     set_aside_tail, self._file_system, self._folder, now_ms, self._config.set_aside_bytes_max
                 ),
+                listing=foreign.listings.pop(each.topic_partition),
             )
             if doubted_from is not None:
                 log.start_mark.doubt(doubted_from, log.log_start_offset)
@@ -402,7 +406,7 @@ class LogManager:
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             reported_ms = began_ms
-            for number, log in enumerate(_loaded(load, found, executor, is_clean=self.was_clean), 1):
+            for number, log in enumerate(_loaded(load, found, executor, self._clock, is_clean=self.was_clean), 1):
                 if foreign.admits(log):
                     self._add(log)
                 if self._clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
@@ -554,12 +558,12 @@ class LogManager:
 
 
 def _loaded(
-    load: Callable[[FoundLog], PartitionLog], found: list[FoundLog], executor: Executor, *, is_clean: bool
+    load: Callable[[FoundLog], PartitionLog], found: list[FoundLog], executor: Executor, clock: Clock, *, is_clean: bool
 ) -> Iterator[PartitionLog]:
     """Loads the logs, in their order.
 
     Threads help to wait for a disk. Without that wait they only hand Python's lock to each other at every system call,
-    which takes several times as long. So after a clean stop, they are used only while the files come from a disk.
+    which takes several times as long. So after a clean stop, they are used only while the files come from a slow disk.
     """
     if not is_clean:
         yield from executor.map(load, found)
@@ -567,8 +571,10 @@ def _loaded(
     waits_for_disk = False
     for first in range(0, len(found), _LOGS_AT_ONCE):
         logs, blocks_before = found[first : first + _LOGS_AT_ONCE], _blocks_read()
+        began_ms, worked_before_s = clock.monotonic_ms(), time.thread_time()
         yield from executor.map(load, logs) if waits_for_disk else map(load, logs)
-        waits_for_disk = _blocks_read() - blocks_before >= _BLOCKS_PER_PAGE * len(logs)
+        is_slow = clock.monotonic_ms() - began_ms > _SLOW_DISK_FACTOR * 1000 * (time.thread_time() - worked_before_s)
+        waits_for_disk = is_slow and _blocks_read() - blocks_before >= _BLOCKS_PER_PAGE * len(logs)
 
 
 def _blocks_read() -> int:

@@ -80,7 +80,8 @@ class IndexFile:
             self._written = self._checksum = 0
 
     def _load(self) -> None:
-        data = bytearray(self._read())
+        is_known_empty = self._checksum is not None and not self._written  # as in most logs with few records
+        data = bytearray() if is_known_empty else bytearray(self._read())
         if self._checksum is None:
             self._check(data)
             self._checksum = crc32c(data)

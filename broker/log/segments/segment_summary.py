@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import struct
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from ....cluster.process.file_system import FileSystem
-from ....proto.identifiers import TopicId
+from ....proto.identifiers import TopicId, topic_id_of
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checked_file import read_checked, with_checksum
 from ..epoch_cache import EpochEntry
@@ -67,4 +66,4 @@ def read_summary(file_system: FileSystem, path: str) -> SegmentSummary:
         raise CorruptFileError(f"{path} has another format") from error
     if version != _VERSION:
         raise CorruptFileError(f"{path} has version {version}; only {_VERSION} is known")
-    return SegmentSummary._make((UUID(bytes=topic_id), *numbers, epochs))
+    return SegmentSummary._make((topic_id_of(topic_id), *numbers, epochs))

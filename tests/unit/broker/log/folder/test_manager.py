@@ -105,9 +105,9 @@ def test_a_start_that_takes_long_tells_how_far_it_is(place: Place) -> None:
     assert {count for _, count in progress} == {4}
 
 
-@pytest.mark.parametrize(("blocks_per_log", "in_threads"), [(0, 0), (8, 70)])
-def test_a_clean_start_uses_threads_only_while_files_come_from_a_disk(
-    place: Place, monkeypatch: pytest.MonkeyPatch, blocks_per_log: int, in_threads: int
+@pytest.mark.parametrize(("blocks_per_log", "wait_ms", "in_threads"), [(0, 1_000, 0), (8, 0, 0), (8, 1_000, 70)])
+def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
+    place: Place, monkeypatch: pytest.MonkeyPatch, blocks_per_log: int, wait_ms: int, in_threads: int
 ) -> None:
     manager = opened(place)
     for partition in range(120):
@@ -117,6 +117,7 @@ def test_a_clean_start_uses_threads_only_while_files_come_from_a_disk(
 
     def noting(_: str) -> LogConfig:
         threads.append(threading.current_thread())
+        place[1].advance(wait_ms)
         return CONFIG
 
     monkeypatch.setattr(manager_module, "_blocks_read", lambda: blocks_per_log * len(threads))

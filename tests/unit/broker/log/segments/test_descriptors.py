@@ -221,15 +221,17 @@ def test_rule_18_no_log_loses_its_file_to_another_while_it_is_recovered() -> Non
 def test_a_follower_writes_nothing_that_it_could_not_book() -> None:
     disk = FakeFileSystem()
     config = LogConfig(segment_bytes=100_000, index_interval_bytes=100)
-    new_log(disk, config).close()
-    log = reopened(disk, config, clean=True)  # the index of an empty segment is loaded only when it is needed
-    run = b"".join(bytes(record_batch([b"v" * 60], base_offset=offset)) for offset in range(4))
-    disk.fail_next("open", errno.EMFILE, path_end=".index")
+    first, *others = (bytes(record_batch([b"v" * 60], base_offset=offset)) for offset in range(5))
+    log, run = new_log(disk, config), b"".join(others)
+    log.append_as_follower(first)
+    log.close()
+    log = reopened(disk, config, clean=True)  # an index is loaded only when it is needed
+    disk.fail_next("open", errno.EMFILE, path_end=".timeindex")
     with pytest.raises(DescriptorsExhaustedError):
         log.append_as_follower(run)
     log.append_as_follower(run)
-    assert content(log) == run
-    assert content(reopened(disk, config)) == run
+    assert content(log) == first + run
+    assert content(reopened(disk, config)) == first + run
 
 
 def test_a_pool_keeps_what_was_opened_last() -> None:
