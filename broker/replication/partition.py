@@ -176,7 +176,7 @@ class Partition:
 
     # --- roles -----------------------------------------------------------------------------------------------
 
-    def lead(self, image: PartitionImage, now_ms: int) -> None:
+    def lead(self, image: PartitionImage, now_ms: int, log_level: int = logging.INFO) -> None:
         """Applies metadata that makes this broker the leader.
 
         :raises KafkaStorageError: the new epoch could not be stored; the partition is suspended.
@@ -199,9 +199,9 @@ class Partition:
             self.host.unsettled(self.leader)
             self.compaction.look_again()
             return
-        self._begin_leadership(image, now_ms)
+        self._begin_leadership(image, now_ms, log_level)
 
-    def _begin_leadership(self, image: PartitionImage, now_ms: int) -> None:
+    def _begin_leadership(self, image: PartitionImage, now_ms: int, log_level: int) -> None:
         # If this is the next epoch, no other broker led in between, so requests may continue to wait for the ISR.
         goes_on = self.leader if self.leader_epoch is not None and image.leader_epoch == self.leader_epoch + 1 else None
         produces = None if goes_on is None else goes_on.hand_over_produces()
@@ -245,7 +245,8 @@ class Partition:
         except KafkaStorageError as error:
             self._suspend(error)
             raise
-        logger.info(
+        logger.log(
+            log_level,
             "became_leader partition=%s epoch=%d start_offset=%d high_watermark=%d isr=%s",
             self,
             image.leader_epoch,
@@ -262,7 +263,7 @@ class Partition:
         if self.log.failure is not None and self.failure is None:
             self.suspend(KafkaStorageError(f"{self}: {self.log.failure}"))
 
-    def follow(self, image: PartitionImage) -> bool:
+    def follow(self, image: PartitionImage, log_level: int = logging.INFO) -> bool:
         """Applies metadata that makes another broker the leader, or none. Returns True if the fetchers must be updated.
 
         :raises KafkaStorageError: a half emptied log could not be emptied. Call this again before anything is fetched.
@@ -284,7 +285,7 @@ class Partition:
             self._alone_until_ms = self._offer_again_ms = 0
             self.lacks_space = self.waits_for_space = False
             logger.log(
-                logging.DEBUG if is_first and image.leader is None else logging.INFO,
+                logging.DEBUG if is_first and image.leader is None else log_level,
                 "became_follower partition=%s epoch=%d leader=%s log_end_offset=%d high_watermark=%d",
                 self,
                 image.leader_epoch,

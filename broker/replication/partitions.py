@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from ...cluster.clock import Clock
 from ...cluster.config_key import LONG_MAX
-from ...cluster.delta import LocalPartition, MetadataDelta
+from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta
 from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
@@ -54,6 +54,8 @@ logger = logging.getLogger(__name__)
 
 _WORK_MS_MAX: Final = 10
 """Other tasks run at least this often while metadata is applied."""
+_ROLES_LOGGED_MAX: Final = 500
+"""If more replicas change at once, their new roles are logged at level DEBUG: the lines take as long as the changes."""
 _FLUSH_AGAIN_SECONDS: Final = 1.0
 """How long to wait before a failed flush is retried."""
 _OFFER_UNBEGUN_MS: Final = 10_000
@@ -110,7 +112,7 @@ class Partitions:
         self._image = MetadataImage.empty()
         self._applied_offset = 0  # all partitions have applied the metadata up to this offset
         self._is_new_history = False  # the metadata that are being applied are the first since `klamm recover`
-        self._configs: dict[TopicId, TopicConfig] = {}
+        self._configs: dict[TopicId, tuple[TopicConfig, LogConfig]] = {}
         self._unsettled: dict[LeaderReplica, None] = {}  # leaders whose state depends on time
         self._unbegun: dict[Partition, None] = {}  # leaders that the full disk keeps from beginning
         self._offer_unbegun_ms = 0  # when to offer them to other brokers again
@@ -404,8 +406,7 @@ class Partitions:
             await self._one_by_one(self._remove_deleted, local.to_remove_deleted)
             await self._one_by_one(partial(self._remove_reassigned, old), local.to_remove_reassigned)
             self._count_isr_changes(old, local.to_lead)
-            await self._one_by_one(self._apply, local.to_lead)
-            await self._one_by_one(self._apply, local.to_follow)
+            await self._take_roles(local)
             if delta.brokers_changed:
                 await self._one_by_one(self._brokers_changed, tuple(self.by_key.values()))
             self._applied_offset = new.end_offset
@@ -413,6 +414,17 @@ class Partitions:
             self.streams.metadata_changed()
             self.lost_leaders.look_again()
             self.leaderless.flush()
+
+    async def _take_roles(self, local: BrokerDelta) -> None:
+        is_many = len(local.to_lead) + len(local.to_follow) > _ROLES_LOGGED_MAX
+        apply = partial(self._apply, log_level=logging.DEBUG if is_many else logging.INFO)
+        await self._one_by_one(apply, local.to_lead)
+        await self._one_by_one(apply, local.to_follow)
+        if is_many:
+            logger.info(
+                "many_partitions_changed metadata_offset=%d leads=%d follows=%d",
+                *(self._image.end_offset, len(local.to_lead), len(local.to_follow)),
+            )
 
     def _count_isr_changes(self, old: MetadataImage, led: Iterable[LocalPartition]) -> None:
         for topic, partition in led:
@@ -452,21 +464,22 @@ class Partitions:
     def _reconfigure(self, name: str) -> None:
         topic = self._image.topics[name]
         self._configs.pop(topic.topic_id, None)
-        config = self._config_of(name, topic.topic_id)
+        config, _ = self._configs_of(name, topic.topic_id)
         now_ms = self.clock.monotonic_ms()
         for number in range(len(topic.partitions)):
             partition = self.by_name.get((name, number))
             if partition is not None and partition.topic_id_partition.topic_id == topic.topic_id:
                 partition.reconfigure(config, topic.partitions[number], now_ms)
 
-    def _config_of(self, name: str, topic_id: TopicId) -> TopicConfig:
-        config = self._configs.get(topic_id)
-        if config is None:
-            config = self._configs[topic_id] = self._image.topic_config(name, self._topic_defaults, self.broker_id)
-            self.flushes_before_acks |= LogConfig.from_topic_config(config).flush_messages is not None
-        return config
+    def _configs_of(self, name: str, topic_id: TopicId) -> tuple[TopicConfig, LogConfig]:
+        configs = self._configs.get(topic_id)
+        if configs is None:
+            config = self._image.topic_config(name, self._topic_defaults, self.broker_id)
+            configs = self._configs[topic_id] = config, LogConfig.from_topic_config(config)
+            self.flushes_before_acks |= configs[1].flush_messages is not None
+        return configs
 
-    def _apply(self, local: LocalPartition) -> None:
+    def _apply(self, local: LocalPartition, log_level: int = logging.INFO) -> None:
         """Makes a replica lead or follow, as the metadata says."""
         is_described = True
         try:
@@ -475,10 +488,10 @@ class Partitions:
             self._move_checks.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
-                partition.lead(local.partition, self.clock.monotonic_ms())
+                partition.lead(local.partition, self.clock.monotonic_ms(), log_level)
                 self._missing_records.check(partition)
             else:
-                self._follow(partition, local.partition)
+                self._follow(partition, local.partition, log_level)
         except DiskFullError:
             return  # logged for the whole disk; see `replica_failed`
         except KafkaStorageError as error:
@@ -495,10 +508,10 @@ class Partitions:
             if is_described:
                 self.leaderless.applied(local.partition)
 
-    def _follow(self, partition: Partition, image: PartitionImage) -> None:
+    def _follow(self, partition: Partition, image: PartitionImage, log_level: int) -> None:
         """Makes a replica follow. :raises KafkaStorageError: the log could not be emptied; this is retried later."""
         try:
-            if partition.follow(image):
+            if partition.follow(image, log_level):
                 self._fetch(partition)
         except KafkaStorageError:
             self._fetchers.unfollow(partition)  # the leader must not learn how far the half emptied log reaches
@@ -510,19 +523,17 @@ class Partitions:
 
     def _partition_for(self, local: LocalPartition) -> Partition:
         """The replica, which is created if needed. :raises KafkaStorageError: its log cannot be created."""
-        topic_id_partition = local.topic_id_partition
-        key = (topic_id_partition.topic_id.bytes, topic_id_partition.partition)
+        key = (local.partition.topic_id.bytes, local.partition.partition)
         partition = self.by_key.get(key)
         if partition is not None:
             return partition
-        config = self._config_of(local.topic.name, topic_id_partition.topic_id)
+        topic_id_partition = local.topic_id_partition
+        config, log_config = self._configs_of(local.topic.name, topic_id_partition.topic_id)
         try:
             self._log_manager.restore_topic_id(TopicPartition(local.topic.name, key[1]), topic_id_partition.topic_id)
             if check_namesake(self._log_manager, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
-            log = self._log_manager.create(
-                local.topic.name, topic_id_partition.topic_id, key[1], LogConfig.from_topic_config(config)
-            )
+            log = self._log_manager.create(local.topic.name, topic_id_partition.topic_id, key[1], log_config)
         except KafkaStorageError as error:
             if isinstance(error, DiskFullError):
                 self.disk_gauge.ran_out(self.clock.monotonic_ms())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import logging
 
 import pytest
 from klamm.broker.replication import partitions
@@ -44,6 +45,22 @@ def test_rule_24_a_replica_that_is_newer_than_the_image_is_no_stray() -> None:
         assert log_manager is not None and not log_manager.logs
 
     simulated(test)
+
+
+def test_a_change_of_many_partitions_is_logged_in_one_line(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        cluster.create_topic("few", [[1, 2]] * 2)
+        await cluster.until(lambda: all(len(manager(cluster, each).partitions.by_key) == 2 for each in (1, 2)))
+        cluster.create_topic("many", [[1, 2]] * 3)
+        await cluster.until(lambda: all(len(manager(cluster, each).partitions.by_key) == 5 for each in (1, 2)))
+
+    monkeypatch.setattr(partitions, "_ROLES_LOGGED_MAX", 2)
+    with caplog.at_level(logging.INFO):
+        simulated(test)
+    assert caplog.text.count("partition=few-") == 4 and "partition=many-" not in caplog.text
+    assert "leads=3 follows=0" in caplog.text and "leads=0 follows=3" in caplog.text
 
 
 def test_a_repair_survives_a_lack_of_descriptors() -> None:
