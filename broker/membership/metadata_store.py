@@ -79,10 +79,16 @@ class MetadataStore:
                 await self._copy()
 
     async def _keep_copying(self) -> None:
+        if self._file_system.status(f"{self._folder}/{COPY_FILE}") is not None and self._pause_s > COPY_PAUSE_S:
+            await asyncio.sleep(self._pause_s)  # a restart changes every partition within that time
         while True:
             await self._is_due.wait()
             await self._copy()
-            await asyncio.sleep(COPY_PAUSE_S * (1 + self._image.partition_count // _PARTITIONS_PER_PAUSE))
+            await asyncio.sleep(self._pause_s)
+
+    @property
+    def _pause_s(self) -> float:
+        return COPY_PAUSE_S * (1 + self._image.partition_count // _PARTITIONS_PER_PAUSE)
 
     async def _copy(self) -> None:
         image, copy, time_slice = self._image, MetadataCopy(position=self._position), TimeSlice()

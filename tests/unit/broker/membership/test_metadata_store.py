@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.metadata_cluster import cluster_of
 from harness.threads_in_line import threads_in_line
 from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.membership import metadata_store
 from klamm.broker.membership.metadata_store import COPY_FILE, POSITION_FILE, MetadataStore, read_copy, read_position
 from klamm.cluster.history import position_of
 from klamm.cluster.image import MetadataImage
+from klamm.proto.identifiers import MetadataOffset
 
 
 def _stored() -> tuple[FakeFileSystem, MetadataImage]:
@@ -42,6 +45,25 @@ def test_rule_43_the_position_is_written_at_once_and_the_copy_by_the_stop() -> N
     disk, image = _stored()
     copy = read_copy(disk, "/data")
     assert copy is not None and MetadataImage.empty().replay(copy.records, copy.position.end_offset) == image
+
+
+def test_a_start_with_many_partitions_keeps_the_old_copy_for_one_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, before = _stored()
+    image = replace(before, end_offset=MetadataOffset(before.end_offset + 1))
+    monkeypatch.setattr(metadata_store, "_PARTITIONS_PER_PAUSE", image.partition_count)
+
+    async def main(_: VirtualLoop) -> None:
+        store = MetadataStore(disk, "/data")
+        store.note(image, position_of(image, 7))
+        for copied in (before, image):
+            await asyncio.sleep(1.5 * metadata_store.COPY_PAUSE_S)
+            position, copy = read_position(disk, "/data"), read_copy(disk, "/data")
+            assert position is not None and position.end_offset == image.end_offset
+            assert copy is not None and copy.position.end_offset == copied.end_offset
+        await store.close()
+
+    with threads_in_line():
+        run_virtual(main)
 
 
 @pytest.mark.parametrize("name", [POSITION_FILE, COPY_FILE])
