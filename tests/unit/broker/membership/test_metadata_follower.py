@@ -271,11 +271,11 @@ def test_what_is_committed_while_the_broker_is_busy_comes_as_one_step() -> None:
             await until(lambda: len(steps.images) == 2)
             for value in range(20):
                 end = quorum.commit(setting(value))
-                await asyncio.sleep(0.001)
+                await until(lambda end=end: follower._replayed.end_offset == end)
             assert follower.image.end_offset == 1  # not acted on yet
             steps.hold.set()
             assert await follower.wait_for(end, 5_000)
-            assert 3 <= len(steps.images) <= 6
+            assert [image.end_offset for _, image in steps.images] == [1, 2, end]
 
     asyncio.run(main())
 
