@@ -61,7 +61,7 @@ from .segments.segment_summary import SegmentSummary, read_summary
 from .segments.segment_swap import complete_swaps
 from .start_mark import StartMark
 from .truncation_mark import TruncationMark
-from .wrong_segment import LogKnowledge, believable_bytes, first_header, learn_first_batch, set_file_aside
+from .wrong_segment import LogKnowledge, believable_bytes, first_header, is_outdated, learn_first_batch, set_file_aside
 
 logger = logging.getLogger(__name__)
 
@@ -447,6 +447,8 @@ class _Loader:
             if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
                 return False
             if following is None and summary.size < segment.size:  # it is from an earlier stop
+                return False
+            if summary.size == segment.size and is_outdated(segment, summary, self._checkpoint, self._gaps):
                 return False
             segment.summary = summary
             self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)

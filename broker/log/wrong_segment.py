@@ -139,6 +139,18 @@ def believable_bytes(
     return size if _is_compacted_further(found, size, summary, known) else 0
 
 
+def is_outdated(segment: Segment, summary: SegmentSummary, epochs: EpochCache | None, gaps: OffsetGaps) -> bool:
+    """True if a truncation or compaction has changed the segment since, although it has the summary's size again.
+
+    :raises OSError: the disk failed.
+    """
+    noted = None if epochs is None else epochs.epoch_for_offset(summary.end_offset - 1)
+    if noted is not None and summary.epochs and noted != summary.epochs[-1].epoch:  # either may be the old one
+        position = max(segment.size - parse_header(summary.last_batch).size_bytes, 0)
+        return segment.pread_if_possible(position, HEADER_SIZE) != summary.last_batch
+    return gaps.allowed and _other_first_batch(segment, summary.first_batch, segment.size) is not None
+
+
 def _other_first_batch(segment: Segment, noted: bytes, size: int) -> RecordBatchHeader | None:
     """Returns the first batch of the file, if it is whole and not the one with the header `noted`."""
     header = first_header(segment)
@@ -278,7 +290,7 @@ def set_file_aside(storage: LogStorage, segment: Segment, topic_id: TopicId, kep
     if not file_system.is_folder(folder):
         file_system.make_folder(folder)
     write_topic_id(file_system, folder, topic_id)
-    target = f"{folder}/{file_name(segment.base_offset, LOG_SUFFIX)}"
+    target = f"{folder}/{file_name(_lowest_offset(file_system, segment), LOG_SUFFIX)}"
     if kept:
         _move_tail(file_system, segment, kept, target)
     else:
@@ -292,6 +304,19 @@ def set_file_aside(storage: LogStorage, segment: Segment, topic_id: TopicId, kep
     logger.error(
         "wrong_segment_set_aside partition=%s path=%s folder=%s", storage.topic_partition, segment.path, folder
     )
+
+
+def _lowest_offset(file_system: FileSystem, segment: Segment) -> int:
+    """The file under the segment's name may begin earlier, and an export leaves out batches below a file's name."""
+    descriptor = file_system.open(segment.path, read_only=True)
+    try:
+        data = b""
+        with suppress(OSError):  # it must go even if it cannot be read
+            data = file_system.pread(descriptor, HEADER_SIZE, 0)
+    finally:
+        file_system.close(descriptor)
+    offset = parse_header(data).base_offset if len(data) == HEADER_SIZE else -1
+    return offset if 0 <= offset < segment.base_offset else segment.base_offset
 
 
 def _move_tail(file_system: FileSystem, segment: Segment, position: int, target: str) -> None:

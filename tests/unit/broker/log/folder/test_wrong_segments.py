@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -125,6 +126,8 @@ def test_rule_40_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
     folder.write("uvwxyz", 1)
     foreign = folder.copy_over(segments_of(folder.disk, "t")[-1], FIRST.replace("/t-0/", "/t-1/"))
     assert (set_aside(folder.disk), folder.log().log_end_offset) == ([foreign], 2)
+    (entry,) = run_in_line(folder.manager.set_aside_folders.entries())
+    assert entry.first_offset == 0  # an export leaves out what is below
 
 
 @pytest.mark.parametrize("stop", ["clean", "killed", "running"])
@@ -190,3 +193,35 @@ def test_rule_40_an_old_summary_costs_no_good_file(
     expected = content(folder.log())
     folder.restart(lambda _: {SUMMARY: older}, stop)
     assert (content(folder.log()), set_aside(folder.disk), ranges(folder.log())) == (expected, [], [])
+
+
+@pytest.mark.parametrize(("stop", "is_rolled"), [("clean", False), ("clean", True), ("killed", True)])
+@pytest.mark.parametrize("offset", [0, 2])
+def test_rule_40_an_old_summary_is_not_trusted_because_a_rewritten_segment_has_its_size(
+    offset: int, stop: str, is_rolled: bool
+) -> None:
+    folder = Folder(4096)
+    folder.write("abcd")
+    folder.roll()
+    older = folder.disk.contents()[SUMMARY]
+    folder.log().truncate_to(Offset(offset))
+    folder.write("wxyz"[offset:], epoch=2)
+    if is_rolled:
+        folder.roll()
+    expected = (content(folder.log()), folder.log().epoch_cache.entries, [])
+    folder.restart(lambda _: {SUMMARY: older}, stop)
+    assert (content(folder.log()), folder.log().epoch_cache.entries, set_aside(folder.disk)) == expected
+
+
+def test_rule_40_an_old_summary_is_not_trusted_because_a_compacted_segment_has_its_size() -> None:
+    """The delete horizon of the tombstone is so near that it takes no space."""
+    folder = Folder()
+    folder.log().config = folder.config = replace(folder.config, delete_retention_ms=0)
+    append_keyed(folder.log(), (b"a", None), epoch=1, timestamp=FakeClock().wall_ms())
+    folder.roll()
+    before = folder.disk.contents()
+    assert run_in_line(folder.manager.cleaner.clean_filthiest())
+    expected = content(folder.log())
+    assert expected != before[FIRST] and len(expected) == len(before[FIRST])
+    folder.restart(lambda _: {SUMMARY: before[SUMMARY]})
+    assert (content(folder.log()), set_aside(folder.disk)) == (expected, [])
