@@ -24,7 +24,7 @@ from ...proto.problems_pb2 import ProblemKind
 from ..decisions.election import LiveBrokers, TopicRules
 from ..decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .described_log import DescribedLog
-from .leaderless import GRACE_MS, TIMEOUT_MS, Choice, Leaderless, Wait
+from .leaderless import GRACE_MS, TIMEOUT_MS, Choice, Leaderless, Reason, Wait
 from .reachability import Reachability
 from .wording import what_was_chosen, why_it_is_unreachable, why_it_waits
 
@@ -121,13 +121,16 @@ class UncleanRecovery:
     def heartbeat(self, heartbeat: BrokerHeartbeat) -> None:
         """Takes what a heartbeat of the broker's current registration says."""
         broker_id, broker_epoch = BrokerId(heartbeat.broker_id), heartbeat.broker_epoch
+        is_active = broker_id in self._live.active
         for entry in heartbeat.leaderless_logs:
             vacancy = self._vacancies.get((entry.topic_id, entry.partition))
             if vacancy is not None and vacancy.partition.leader_epoch == entry.leader_epoch:
                 log = DescribedLog.from_message(entry.log)
                 vacancy.answers[broker_id] = _Answer(broker_epoch, log, entry.failed, entry.damaged)
-                vacancy.due_ms = self._due_ms = 0
-        if broker_id in self._live.active and self._reachability.reported(
+                # A starting broker answers before it is active. Until then it is awaited, and the grace goes on.
+                if is_active or vacancy.wait is None or vacancy.wait.reason is not Reason.GRACE:
+                    vacancy.due_ms = self._due_ms = 0
+        if is_active and self._reachability.reported(
             broker_id, heartbeat.reachable_brokers, heartbeat.unreachable_brokers
         ):
             self._depose_ms = 0
