@@ -24,6 +24,8 @@ _SET_FILE_LOCK: Final = 37
 _SECTOR_BYTES: Final = 512
 _READ_BYTES: Final = 64 * 1024
 """Python allocates this much for each read, however small the file is."""
+_NO_ACCESS_TIME: Final[int] = getattr(os, "O_NOATIME", 0)
+"""Otherwise the first read after each write changes the inode, and a start would write tens of thousands of them."""
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -119,8 +121,11 @@ class RealFileSystem:
     remove = staticmethod(os.remove)
 
     def open(self, path: str, *, create: bool = False, read_only: bool = False) -> int:
-        access = os.O_RDONLY if read_only else os.O_RDWR
-        return os.open(path, access | os.O_CLOEXEC | (os.O_CREAT if create else 0), _FILE_MODE)
+        flags = (os.O_RDONLY if read_only else os.O_RDWR) | os.O_CLOEXEC | (os.O_CREAT if create else 0)
+        try:
+            return os.open(path, flags | _NO_ACCESS_TIME, _FILE_MODE)
+        except PermissionError:  # only the file's owner may ask for that
+            return os.open(path, flags, _FILE_MODE)
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         if sys.platform == "linux":
