@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import struct
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from ...cluster.process.file_system import sync_file, write_all
 from ...proto.identifiers import LeaderEpoch, Offset
-from ...proto.records.batch import HEADER_SIZE, batches, filler
+from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...proto.transport.shielding import to_the_end
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
@@ -35,6 +36,8 @@ logger = logging.getLogger(__name__)
 
 _PLACEHOLDER: Final = bytes(HEADER_SIZE)
 """Stands for offsets that are still missing. Without it, they would pass for a gap of compaction after a restart."""
+_NO_BATCH: Final = struct.Struct(">q8xb")
+"""The base offset and the magic byte of a header. Its length is 0, so it passes no check."""
 
 
 class LogRepair:
@@ -56,9 +59,10 @@ class LogRepair:
                 return False
             is_last = damaged.end_position == segment.size and damaged.end_offset == log.damage.end_of(segment)
             piece = self._closed(piece) if is_last and piece.next_offset == damaged.end_offset else piece
+            has_hole = piece.first_offset > damaged.first_offset  # below the log start
+            piece = self._opened(piece) if has_hole else piece
             self._prepare(damaged, piece)
             is_lost = segment.has_lost_name() or (segment.is_open and segment in log.damage.differing)
-            has_hole = piece.first_offset > damaged.first_offset  # below the log start
             if not is_lost and not has_hole and self._overwrite(segment, damaged, piece):
                 await self._sync(segment)
                 return True
@@ -67,7 +71,8 @@ class LogRepair:
             if is_last and not is_lost and not has_hole:
                 await self._sync(self._append(segment, damaged, piece, now_ms))
                 return True
-            data = _PLACEHOLDER * has_hole + piece.records + _PLACEHOLDER * (piece.next_offset < damaged.end_offset)
+            rest = _placeholder_at(piece.next_offset) if piece.next_offset < damaged.end_offset else b""
+            data = _PLACEHOLDER * has_hole + piece.records + rest
             return await self._copy(segment, Patch(damaged.position, damaged.end_position, data), now_ms)
         except (OSError, CorruptFileError) as error:
             raise log.storage.error(f"offset {piece.first_offset} cannot be repaired", error) from error
@@ -139,6 +144,16 @@ class LogRepair:
         epochs = [self._log.epoch_cache.epoch_for_offset(end - 1) or 0]
         epochs += [header.partition_leader_epoch for _, header in batches(piece.records)]
         return piece._replace(records=piece.records + filler(end - 1, end, max(epochs)))
+
+    def _opened(self, piece: Piece) -> Piece:
+        """The hole below the log start ends at the next batch. So there must be one, even if the peer has a gap."""
+        first = piece.first_offset
+        header = next((header for _, header in batches(piece.records)), None)
+        if header is not None and header.base_offset == first:
+            return piece
+        epoch = self._log.epoch_cache.epoch_for_offset(first) or 0
+        epoch = epoch if header is None else min(epoch, header.partition_leader_epoch)
+        return piece._replace(records=filler(first, first + 1, epoch) + piece.records)
 
     def _prepare(self, damaged: DamagedRange, piece: Piece) -> None:
         """Writes what a restart must know before it sees the batches."""
@@ -255,6 +270,8 @@ class LogRepair:
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         new = Segment(file_system, pool, storage.directory, old.base_offset, log.config, now_ms, suffix=COPY_SUFFIX)
         end_offset, gaps = log.damage.end_of(old), log.offset_gaps.allowed
+        if not old.is_open and file_system.status(old.path) is None:
+            old.create()
         source = old.pin()
         try:
             work = asyncio.to_thread(
@@ -358,6 +375,11 @@ class LogRepair:
             raise log.storage.error("the state of the producers cannot be rebuilt", error) from error
         damage.state_is_whole()
         logger.info("log_state_rebuilt partition=%s first_offset=%d", log.topic_partition, first)
+
+
+def _placeholder_at(offset: int) -> bytes:
+    """Follows a piece. A scan believes a batch after damage only if the next header continues its offsets."""
+    return _NO_BATCH.pack(offset, MAGIC_V2).ljust(HEADER_SIZE, b"\0")
 
 
 def _ignore(*_: object) -> None:

@@ -62,7 +62,7 @@ def _repair(log: PartitionLog, peer: PartitionLog, max_bytes: int = 1 << 20) -> 
         piece = checked_piece(
             records, offset, damaged.end_offset, epochs=log.epoch_cache, peer=about, is_log_start=is_start
         )
-        assert run_in_line(LogRepair(log).apply(damaged, piece, NOW_MS))
+        assert run_in_line(LogRepair(log).apply(damaged, piece, NOW_MS)) and damaged not in log.damage.ranges
         size += len(piece.records)
     run_in_line(LogRepair(log).rebuild_state())
     return size
@@ -273,6 +273,40 @@ def test_rule_39_a_peer_may_have_compacted_more_or_less(harm: str, compacted: st
     own = own.restarted(clean=True)
     own.clean()
     assert table(own.log) == expected and not _scrub(own.log)
+
+
+@pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
+@pytest.mark.parametrize("harm", ["short", "deleted"])
+def test_rule_39_a_range_in_which_the_log_starts_is_repaired(harm: str, max_bytes: int) -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    log.advance_log_start_to(Offset(6))
+    HARMS[harm](disk, _path(log, 0))
+    assert _scrub(log)
+    _repair(log, peer, max_bytes)
+    assert content(log) == content(peer, 6) and not _scrub(log)
+
+
+@pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
+@pytest.mark.parametrize("harm", ["zeros", "short"])
+@pytest.mark.parametrize("keys", ["abaaacdea", "abaaaaaaa"])
+def test_rule_39_a_range_is_repaired_if_the_log_starts_in_a_gap_of_the_peer(
+    keys: str, harm: str, max_bytes: int
+) -> None:
+    own, peer = CleanedDisk(), CleanedDisk()
+    for disk in (own, peer):
+        for key in keys:
+            append_keyed(disk.log, (key.encode(), b"value"))
+        disk.log.advance_log_start_to(Offset(3))
+        disk.log.roll(NOW_MS)
+    assert peer.clean()
+    HARMS[harm](own.disk, _path(own.log, 0))
+    assert _scrub(own.log)
+    _repair(own.log, peer.log, max_bytes)
+    assert table(own.log) == table(peer.log) and not _scrub(own.log)
+    own = own.restarted(clean=True)
+    assert table(own.log) == table(peer.log) and not _scrub(own.log)
+    own.clean()
+    assert table(own.log) == table(peer.log) and not own.log.damage
 
 
 # -- the checks of a piece
