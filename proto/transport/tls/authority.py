@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ...errors import KafkaConfigurationError
+from ..real_time import real_datetime
 from .pem import read_key_store
 
 if TYPE_CHECKING:
@@ -172,7 +173,8 @@ def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
 def _key_store(key: EllipticCurvePrivateKey, builder: x509.CertificateBuilder, issuer_key: IssuerKey) -> bytes:
     from cryptography.hazmat.primitives import hashes, serialization
 
-    certificate = builder.sign(issuer_key, hashes.SHA256())
+    with real_datetime():
+        certificate = builder.sign(issuer_key, hashes.SHA256())
     private: bytes = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

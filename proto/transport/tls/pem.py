@@ -16,6 +16,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from ...errors import KafkaConfigurationError
+from ..real_time import real_datetime
 from .names import CertificateNames, names_of, subject_of
 
 if TYPE_CHECKING:
@@ -198,7 +199,8 @@ def _check_time(certificate: x509.Certificate, now_s: float) -> None:
 
 def _time(certificate: x509.Certificate, name: str) -> float:
     """Since version 42, cryptography has a second property for each time, which names the time zone."""
-    time: datetime = getattr(certificate, f"{name}_utc", None) or getattr(certificate, name)
+    with real_datetime():
+        time: datetime = getattr(certificate, f"{name}_utc", None) or getattr(certificate, name)
     return time.replace(tzinfo=UTC).timestamp()
 
 
