@@ -47,14 +47,7 @@ class DataclassCache:
         if len(self._codes) == self._saved or sys.dont_write_bytecode:
             return
         self._saved = len(self._codes)
-        written = f"{self._path}.{os.getpid()}"
-        try:
-            with open(written, "xb") as file:
-                file.write(importlib.util.MAGIC_NUMBER + marshal.dumps(self._codes))
-            os.replace(written, self._path)
-        except OSError:
-            with contextlib.suppress(OSError):
-                os.unlink(written)
+        write_cache(self._path, marshal.dumps(self._codes))
 
     def _run(self, mode: str, source: str, *namespaces: Any) -> Any:
         return eval(self._compile(source, "<string>", mode), *namespaces)
@@ -64,6 +57,18 @@ class DataclassCache:
             self._codes[source] = marshal.dumps(compile(source, file_name, mode, dont_inherit=True))
         code: CodeType = marshal.loads(self._codes[source])
         return code
+
+
+def write_cache(path: str, content: bytes) -> None:
+    """Replaces a file, if that is possible, by the mark of this Python's bytecode and `content`."""
+    written = f"{path}.{os.getpid()}"
+    try:
+        with open(written, "xb") as file:
+            file.write(importlib.util.MAGIC_NUMBER + content)
+        os.replace(written, path)
+    except OSError:
+        with contextlib.suppress(OSError):
+            os.unlink(written)
 
 
 def _read(path: str) -> dict[str, bytes]:

@@ -33,6 +33,7 @@ from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, Launch
 from ..machine.reaper import process_start_time
 from .branch import Branch
 from .dataclass_cache import DataclassCache
+from .module_bundle import ModuleBundle
 from .node_imports import import_ahead, import_package, import_program, import_shared
 from .shown_arguments import show_arguments
 
@@ -61,6 +62,8 @@ class Launcher:
         self._has_owner = True
         self._cache = DataclassCache()
         self._cache.install()
+        self._bundle = ModuleBundle()
+        self._bundle.install()
         self._programs: set[str] = set()  # of all orders so far
         self._steps_ahead: Iterator[object] | None = None
 
@@ -119,7 +122,7 @@ class Launcher:
             for _, (stdout, stderr, _) in together:
                 os.close(stdout)
                 os.close(stderr)
-            self._cache.save()
+            self._save_caches()
         return own
 
     def _take_step_ahead(self) -> None:
@@ -129,7 +132,11 @@ class Launcher:
         except Exception:  # noqa: BLE001 - the end of the steps, or an error that the node shows if it needs the module
             self._steps_ahead = None
             self._poll.register(self._owner, select.POLLIN)
-            self._cache.save()
+            self._save_caches()
+
+    def _save_caches(self) -> None:
+        self._cache.save()
+        self._bundle.save()
 
     def _prepare_fork(self, order: LaunchOrder) -> None:
         """:raises Exception: the node must be started without a launcher"""
@@ -160,7 +167,7 @@ class Launcher:
         def prepare() -> None:
             import_program(_CONTROLLER)
             _check_threads()
-            self._cache.save()
+            self._save_caches()
 
         branch = Branch()
         number = branch.fork(len(together), prepare)
@@ -189,6 +196,7 @@ class Launcher:
     def _close_others(self) -> None:
         """In a new node: closes what belongs to the launcher and to other nodes."""
         self._owner.close()
+        self._bundle.remove()
         others = [*self._nodes, *(status_fd for _, status_fd in self._nodes.values()), *self._branches]
         others += [status_fd for _, status_fds in self._branches.values() for status_fd in status_fds]
         others += [descriptor for each in self._waiting if each != IMPORT_AHEAD for descriptor in each[1]]
