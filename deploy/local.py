@@ -223,6 +223,8 @@ class LocalCluster:
                 self._own, is_whole = spare, bool(spare.layout.brokers)
             else:
                 is_whole = self._owned.order(as_a_whole=wait)
+                if takes_part_in_spares:
+                    SPARE.prepare(self._arguments)
                 self._owned.await_ready(timeout_s)
             if wait and not is_whole:
                 await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
@@ -234,6 +236,8 @@ class LocalCluster:
         except BaseException:
             self.close()
             raise
+        finally:
+            SPARE.drop_prepared()
         return self
 
     def _apply_cluster_settings(self) -> None:

@@ -17,7 +17,7 @@ from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.errors import ClusterStateError
 from .machine.launcher import LAUNCHER
-from .machine.layout import ClusterLayout, lay_out, local_network, process_count
+from .machine.layout import ClusterLayout, NodeSpec, lay_out, local_network, process_count
 from .machine.node_process import (
     Command,
     NodeOrder,
@@ -74,6 +74,8 @@ class OwnedCluster:
         )
         self._use_of_launcher = contextlib.ExitStack()
         self._reaper: subprocess.Popen[bytes] | None = None
+        self._prepared: list[NodeSpec] = []
+        self._was_ordered = False
         self._orders: list[NodeOrder] = []
 
     @property
@@ -85,23 +87,32 @@ class OwnedCluster:
             self._control = ControlServer(self.layout.control_socket)
         return self._control
 
+    def prepare(self) -> None:
+        """Does the part of `order` that starts no node, for a caller that has time before."""
+        if self._reaper is None:
+            LAUNCHER.keep()
+            self._use_of_launcher.enter_context(LAUNCHER.use())
+            if self.arguments.command is node_command:
+                LAUNCHER.prepare(1, node_environment({}))  # first of all: a new launcher takes longest
+            self._start_reaper()
+        self.layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.start_control()
+        down = [spec for spec in self.layout.nodes if self.processes.state(spec) is ProcessState.DOWN]
+        self.processes.prepare(down)
+        self._prepared = down
+
     def order(self, *, as_a_whole: bool) -> bool:
         """Begins to start all nodes that are down, and does not wait.
 
         With `as_a_whole`, the brokers of a new cluster are ready only once all are unfenced. Returns True if so.
         """
         arguments = self.arguments
-        is_new = self._reaper is None and arguments.data_folder is None and arguments.command is node_command
+        is_new = not self._was_ordered and arguments.data_folder is None and arguments.command is node_command
         as_a_whole = as_a_whole and is_new and arguments.brokers > 0
-        if self._reaper is None:
-            LAUNCHER.keep()
-            self._use_of_launcher.enter_context(LAUNCHER.use())
-            if arguments.command is node_command:
-                LAUNCHER.prepare(1, node_environment({}))  # first of all: a new launcher takes longest
-            self._start_reaper()
-        self.layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self.start_control()
-        down = [spec for spec in self.layout.nodes if self.processes.state(spec) is ProcessState.DOWN]
+        self._was_ordered = True
+        if not self._prepared:
+            self.prepare()
+        down, self._prepared = self._prepared, []
         variables = {AWAITED_BROKERS_VARIABLE: str(arguments.brokers)} if as_a_whole else {}
         self._orders = self.processes.order(down, variables=variables)
         return as_a_whole

@@ -54,6 +54,7 @@ class SpareCluster:
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._spare: _Spare | None = None
+        self._prepared: OwnedCluster | None = None
         self._last_kind: object | None = None
         self._reapers: list[subprocess.Popen[bytes]] = []  # of clusters that have ended
         self._of_parents: list[object] = []
@@ -82,6 +83,23 @@ class SpareCluster:
                     return cluster
         return None
 
+    def prepare(self, arguments: ClusterArguments) -> None:
+        """While a program waits for its first cluster, prepares the spare. Call `drop_prepared` in the end."""
+        with self._lock:
+            if self._last_kind is None and self._prepared is None:
+                with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:
+                    on_failure.callback(self.drop_prepared)
+                    self._prepared = OwnedCluster(arguments)
+                    self._prepared.prepare()
+                    on_failure.pop_all()
+
+    def drop_prepared(self) -> None:
+        """Undoes `prepare`, unless `note_start` has made a spare of it."""
+        with self._lock:
+            prepared, self._prepared = self._prepared, None
+            if prepared is not None:
+                _discard(prepared)
+
     def note_start(self, arguments: ClusterArguments) -> bool:
         """A cluster has become ready. If another like it will probably follow, starts a spare and returns True."""
         kind = _kind_of(arguments)
@@ -91,7 +109,7 @@ class SpareCluster:
                 return is_likely
             self.discard()
             with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:  # nobody needs it yet
-                cluster = OwnedCluster(arguments)
+                cluster = self._take_prepared(arguments) or OwnedCluster(arguments)
                 on_failure.callback(_discard, cluster)
                 cluster.order(as_a_whole=True)
                 expiry = threading.Timer(UNUSED_SECONDS_MAX, self._expire, [cluster])
@@ -100,6 +118,13 @@ class SpareCluster:
                 self._spare = _Spare(kind, cluster, expiry)
                 on_failure.pop_all()
             return True
+
+    def _take_prepared(self, arguments: ClusterArguments) -> OwnedCluster | None:
+        prepared = self._prepared
+        if prepared is None or prepared.arguments != arguments:
+            return None
+        self._prepared = None
+        return prepared
 
     def close_behind(self, cluster: OwnedCluster) -> None:
         """Ends a cluster, and leaves the removal of its files to its reaper, so that the next test need not wait."""
@@ -127,8 +152,8 @@ class SpareCluster:
     def forget(self) -> None:
         """For a fork of this program: the spare and the reapers are its parent's."""
         self._lock = threading.RLock()
-        self._of_parents += [self._spare, self._reapers]  # if they were freed, they would warn that they still run
-        self._spare, self._reapers = None, []
+        self._of_parents += [self._spare, self._prepared, self._reapers]  # if freed, they would warn that they run
+        self._spare, self._prepared, self._reapers = None, None, []
 
     def _expire(self, cluster: OwnedCluster) -> None:
         with self._lock:

@@ -81,12 +81,11 @@ class ClusterProcesses:
         :raises NodeStateError: one of them is running
         :raises ClusterStateError: the folder of one of them has files of somebody else
         """
+        self.prepare(specs)
         return self.confirm(self.order(specs, options))
 
-    def order(
-        self, specs: Sequence[NodeSpec], options: Sequence[str] = (), variables: Mapping[str, str] | None = None
-    ) -> list[NodeOrder]:
-        """The first half of `spawn`, which does not wait for the launcher. `variables` are added to the environment."""
+    def prepare(self, specs: Sequence[NodeSpec]) -> None:
+        """The first step of `spawn`: writes the files of these nodes."""
         for spec in specs:
             if self.state(spec) is not ProcessState.DOWN:
                 raise NodeStateError(f"{spec.name} is already {self.state(spec).value} (pid {self.pid(spec)})")
@@ -102,6 +101,11 @@ class ClusterProcesses:
             spec.folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings may have passwords
             spec.config_path.write_text(self._layout.config_text(spec), encoding="utf-8")
         node_sockets.connect(self._layout, specs)
+
+    def order(
+        self, specs: Sequence[NodeSpec], options: Sequence[str] = (), variables: Mapping[str, str] | None = None
+    ) -> list[NodeOrder]:
+        """The second step, which does not wait for the launcher. `variables` are added to the environment."""
         commands = {spec.process: (spec, [*self._command_of(spec), *options]) for spec in specs}
         environment = node_environment({**self._environment, **(variables or {})})
         if self._launcher is not None:
@@ -114,7 +118,7 @@ class ClusterProcesses:
         return orders
 
     def confirm(self, orders: Sequence[NodeOrder]) -> list[NodeProcess]:
-        """The second half of `spawn`."""
+        """The last step of `spawn`."""
         return [order.process or self._note(order.confirm()) for order in orders]
 
     def _note(self, node: NodeProcess) -> NodeProcess:
