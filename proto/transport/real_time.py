@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import datetime
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from types import BuiltinFunctionType
 from typing import Any, Final
 
@@ -36,24 +33,6 @@ def is_wall_time_faked() -> bool:
     clock, so the call would end at once or never.
     """
     return not isinstance(time.time, BuiltinFunctionType) or _time_machine() is not None
-
-
-@contextmanager
-def real_datetime() -> Iterator[None]:
-    """Puts the class `datetime.datetime` back for a moment, if freezegun has replaced it.
-
-    cryptography (seen with 51.0.1) keeps the class that it finds at its first use. If that is freezegun's, it refuses
-    every real datetime for the rest of the process.
-    """
-    stand_in = datetime.datetime
-    if stand_in.__module__ != "freezegun.api":
-        yield
-        return
-    vars(datetime)["datetime"] = sys.modules["freezegun.api"].real_datetime
-    try:
-        yield
-    finally:
-        vars(datetime)["datetime"] = stand_in
 
 
 def _time_machine() -> Any:

@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ...errors import KafkaConfigurationError
-from ..real_time import real_datetime
 from .pem import read_key_store
+from .real_datetime import real_datetime
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -16,8 +16,8 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from ...errors import KafkaConfigurationError
-from ..real_time import real_datetime
 from .names import CertificateNames, names_of, subject_of
+from .real_datetime import real_datetime
 
 if TYPE_CHECKING:
     from cryptography import x509
