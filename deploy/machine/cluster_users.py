@@ -59,6 +59,7 @@ class ClusterUsers:
 
     def remove(self, user: str) -> None:
         """See `LocalCluster.remove_user`."""
+        self._check_secure()
         if user in (ADMIN, APP):
             self.add(user, read_password(self._layout.folder, user))
         else:
@@ -70,6 +71,7 @@ class ClusterUsers:
         self, user: str, operations: tuple[str, ...], topic: str | None, group: str | None, transactional_id: str | None
     ) -> None:
         """See `LocalCluster.allow`."""
+        self._check_secure()
         self._password(user)  # nobody would notice that a misspelled user got the right
         acls = access_control_entries(user, operations, topic, group, transactional_id)
         self._as_admin().create_acls(acls)
@@ -87,9 +89,12 @@ class ClusterUsers:
         except FileNotFoundError:
             raise ClusterStateError("the users are created when the cluster starts; start it first") from None
 
-    def _as_admin(self) -> Admin:
+    def _check_secure(self) -> None:
         if not self._layout.is_secure:
             raise ClusterStateError("this cluster has no users and no rights; create it with secure=True")
+
+    def _as_admin(self) -> Admin:
+        self._check_secure()
         if self._admin is None:
             from ...client.admin import Admin  # imports grpc
             from ...proto.testing.seen_request import KIT_CLIENT_PREFIX

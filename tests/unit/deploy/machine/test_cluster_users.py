@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 import pytest
@@ -57,3 +58,11 @@ def test_a_secure_cluster_cannot_have_open_nodes_or_the_data_of_a_plain_one(tmp_
     (tmp_path / "quorum-formed").touch()
     with pytest.raises(ClusterStateError, match="created without logins"):
         create_secrets(tmp_path, "127.0.0.1")
+
+
+def test_a_plain_cluster_says_why_it_has_no_users() -> None:
+    with contextlib.closing(LocalCluster(1, 1)) as cluster:
+        for user in ("app", "ann"):
+            for call in (cluster.add_user, cluster.remove_user, lambda name: cluster.allow(name, "read", topic="t")):
+                with pytest.raises(ClusterStateError, match="create it with secure=True"):
+                    call(user)
