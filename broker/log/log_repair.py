@@ -23,6 +23,7 @@ from ...cluster.process.file_system import sync_file, write_all
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...proto.transport.shielding import to_the_end
+from .checkpoints import restore_topic_id
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
 from .repair_piece import Piece, epochs_with
@@ -66,8 +67,7 @@ class LogRepair:
             if not is_lost and not has_hole and self._overwrite(segment, damaged, piece):
                 await self._sync(segment)
                 return True
-            if segment is log.segments.active:
-                self._roll(log.log_end_offset, now_ms)
+            self._roll_past(segment, now_ms)
             if is_last and not is_lost and not has_hole:
                 await self._sync(self._append(segment, damaged, piece, now_ms))
                 return True
@@ -96,8 +96,7 @@ class LogRepair:
                 if not segment.size:
                     segment.create()
                 return True
-            if segment is log.segments.active:
-                self._roll(log.log_end_offset, now_ms)
+            self._roll_past(segment, now_ms)
             return await self._copy(segment, Patch(segment.size, segment.size, b""), now_ms)
         except (OSError, CorruptFileError) as error:
             raise log.storage.error(f"{segment.path} cannot be written again", error) from error
@@ -133,8 +132,27 @@ class LogRepair:
     def _is_ready(self) -> bool:
         if self._log.closed or self._log.failure is not None:
             return False
+        self._restore_folder()
         self._old_segments.settle()
         return True
+
+    def _restore_folder(self) -> None:
+        """Makes the log's folder again if somebody has deleted it: the open files may be the only copy. A data folder
+        that is gone stays so, because it may be a disk that is no longer mounted.
+        """
+        storage = self._log.storage
+        file_system, parent = storage.file_system, storage.directory.rpartition("/")[0]
+        if file_system.is_folder(storage.directory) or not file_system.is_folder(parent):
+            return
+        file_system.make_folder(storage.directory)
+        restore_topic_id(file_system, storage.directory, self._log.topic_id)
+        file_system.sync_folder(parent)
+        storage.note_rebuilt(f"{storage.directory} is missing", "memory")
+
+    def _roll_past(self, segment: Segment, now_ms: int) -> None:
+        if segment is self._log.segments.active:
+            self._reader.load_indexes(segment)  # a roll writes them, and their files may be gone too
+            self._roll(self._log.log_end_offset, now_ms)
 
     def _closed(self, piece: Piece) -> Piece:
         """A segment shows where it ends by its last batch, which a peer with other segments may have removed."""

@@ -12,7 +12,7 @@ from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line, table
 from harness.log_builder import DIRECTORY, NOW_MS, append, content, end, new_log, offsets, reopened, write
 from harness.record_batches import record_batch
-from klamm.broker.log.checkpoints import DAMAGE_FILE
+from klamm.broker.log.checkpoints import DAMAGE_FILE, read_topic_id
 from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
@@ -194,6 +194,33 @@ def test_a_file_that_is_deleted_while_it_is_open_is_written_again_without_a_peer
     assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS)) and not log.damage
     log.close()
     assert content(_reopened(disk)) == whole
+
+
+@pytest.mark.parametrize("is_open", [True, False], ids=["from the open files", "from a peer"])
+def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is_open: bool) -> None:
+    (_, peer), (disk, log) = _filled(), _filled()
+    for segment in log.segments:
+        segment.close_file()
+        if is_open:
+            segment.descriptor()
+    disk.lose_folder(DIRECTORY)
+    check_files(log)
+    for segment in tuple(log.damage.differing):
+        assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS))
+    assert (_repair(log, peer) == 0) == is_open
+    assert not log.damage and read_topic_id(disk, DIRECTORY) == log.topic_id
+    log.close()
+    assert content(_reopened(disk)) == content(peer)
+
+
+def test_a_repair_does_not_make_a_data_folder_that_is_gone() -> None:
+    disk, log = _filled()
+    content(log)
+    disk.lose_folder("/data")
+    check_files(log)
+    with pytest.raises(KafkaStorageError, match="cannot be written again"):
+        run_in_line(LogRepair(log).restore_file(log.damage.differing[0], NOW_MS))
+    assert not disk.is_folder("/data")
 
 
 def test_a_truncation_within_a_damaged_range_keeps_the_log_end_right() -> None:
