@@ -45,6 +45,8 @@ LOGINS_PER_HOST_MAX: Final = 100
 EXCHANGES_MAX: Final = 4_000
 """Logins that wait for the client's next message, each with up to 8 KiB. Beyond that, the oldest are forgotten."""
 LOGIN_SECONDS_MAX: Final = 10.0
+LIFETIME_MS_MAX: Final = 3_600_000
+"""How long a login holds at most."""
 _BEARER: Final = "Bearer "
 
 
@@ -83,13 +85,12 @@ class GrpcLogins:
 
     def _prepare_sasl(self, settings: SaslConfig, submit: Submit) -> None:
         from ..security.cluster_secret import ClusterSecret
-        from ..security.login_token import LIFETIME_MS_MAX, LoginTokens
+        from ..security.login_token import LoginTokens
         from ..security.sasl.credentials import Credentials
         from ..security.sasl.mechanisms import Mechanisms
         from ..security.sasl.plain import PasswordChecker
 
         self._tokens = LoginTokens(self._image, has_provider=settings.oauth is not None)
-        self._lifetime_ms_max = LIFETIME_MS_MAX
         self._secret = ClusterSecret(self._image, submit)
         self._mechanisms = Mechanisms(Credentials(self._image), PasswordChecker(), settings.oauth)
 
@@ -175,7 +176,7 @@ class GrpcLogins:
             raise result.refusal
         if result.login is None:
             return broker_pb2.LoginResponse(auth_bytes=result.token, exchange_id=self._keep(begun))
-        limits = (settings.lifetimes_ms.get(begun.mechanism), result.login.lifetime_ms, self._lifetime_ms_max)
+        limits = (settings.lifetimes_ms.get(begun.mechanism), result.login.lifetime_ms, LIFETIME_MS_MAX)
         lifetime_ms = min(limit for limit in limits if limit)
         expires_ms = self._clock.wall_ms() + lifetime_ms
         if not await self._secret.ensure():  # the client has done nothing wrong, and must not give up

@@ -19,7 +19,6 @@ from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ScramMechanism
 from .sasl.exchange import LoginError
 
-LIFETIME_MS_MAX: Final = 3_600_000
 _FORMAT: Final = 1
 _OF_PROVIDER: Final = 2
 """The format for users of an identity provider."""
