@@ -126,7 +126,7 @@ def unknown_keys_message(unknown: Iterable[str], known: Collection[str], role: s
     """One line for a single key, otherwise one line per answer. `role` is "broker", "controller", or "" for both."""
     by_response: dict[str, list[str]] = {}
     for name in unknown:
-        by_response.setdefault(_response(name, role) or _guess(name, known), []).append(name)
+        by_response.setdefault(_response(name, role) or _guess(name, known, role), []).append(name)
     lines = [
         response if response.startswith("unknown key ") else f"{', '.join(names)}: {response}"
         for response, names in by_response.items()
@@ -161,7 +161,7 @@ def _response(name: str, role: str) -> str | None:
     return _NO_SUCH if name.startswith(_BEGINNINGS_OF_KAFKA) else None
 
 
-def _guess(name: str, known: Collection[str]) -> str:
-    close = get_close_matches(name, known, n=1, cutoff=0.6)
+def _guess(name: str, known: Collection[str], role: str) -> str:
+    close = get_close_matches(name, [*known, *_RESPONSES_OF_ROLE.get(role, ())], n=1, cutoff=0.6)
     nearest = f"did you mean {close[0]!r}?" if close else f"the known keys are: {', '.join(sorted(known))}"
     return f"unknown key {name!r}; {nearest}"

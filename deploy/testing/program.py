@@ -42,6 +42,8 @@ class Program:
         fault_hits: Callable[[], int],
     ) -> None:
         """Users call `klamm.run`. `end_sessions` is called after a process has died; `fault_hits` counts all faults."""
+        if callable(command):
+            raise TypeError('klamm.run starts a process: give it a command like ["python", "app.py"], not a function')
         self._command = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
         if not self._command:
             raise ValueError("the command is empty")

@@ -58,6 +58,7 @@ def refusal(definition: ConfigDefinition, *names: str) -> str:
         ("delegation.token.master.key", "delegation.token.master.key: Klamm does not have this setting; remove it"),
         ("auto.leader.rebalance.enable", "auto.leader.rebalance.enable: this is a setting of controllers"),
         ("create.topic.policy.class.name", "create.topic.policy.class.name: Klamm does not have this setting; remove"),
+        ("num.partition", "unknown key 'num.partition'; did you mean 'num.partitions'?"),
         ("log.dirz", "unknown key 'log.dirz'; did you mean 'log.dirs'?"),
     ],
 )

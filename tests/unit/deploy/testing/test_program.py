@@ -96,6 +96,11 @@ def test_a_missing_folder_is_named(run: Run) -> None:
         run("true", cwd="/no/such")
 
 
+def test_a_function_is_no_command() -> None:
+    with pytest.raises(TypeError, match="give it a command"):
+        Program(print, env={}, cwd=None, restart=True, waits=Waits(), end_sessions=list, fault_hits=int)
+
+
 def test_a_program_ends_when_its_owner_is_killed() -> None:
     script = (
         "import os, subprocess; from klamm.deploy.testing.process_tree import ProcessTree;"
