@@ -128,17 +128,22 @@ def _partitions(
             turn = number % len(replicas)  # so that the preferred leaders are spread
             rotated = (*replicas[turn:], *replicas[:turn])
             partition = PartitionImage(topic.topic_id, number, rotated, (), None, LeaderEpoch(0), PartitionEpoch(0))
-        partitions.append(_for_comparison(partition, holders, surveyed))
+        partitions.append(_for_comparison(partition, holders, surveyed, is_current=not ahead))
         if surveyed.isdisjoint(partitions[-1].last_holders):
             result.waiting.append(name)
     return tuple(partitions)
 
 
-def _for_comparison(partition: PartitionImage, found: Sequence[BrokerId], surveyed: AbstractSet[int]) -> PartitionImage:
+def _for_comparison(
+    partition: PartitionImage, found: Sequence[BrokerId], surveyed: AbstractSet[int], *, is_current: bool
+) -> PartitionImage:
     """Leaves the choice of the leader to a comparison of the logs (rule 37), because an old ISR proves nothing.
 
     It waits for every log that was found, and for no broker that the operator has left out as lost. But if only such
     brokers are known to have had all records, the partition waits for them, or for an unclean election.
+
+    `is_current`: no broker has seen newer metadata. Then a replica that they show out of sync is no holder, so it is
+    not elected while all those that were in sync are away.
     """
     missing = tuple(each for each in partition.replicas if each not in surveyed)
     holders = tuple(each for each in partition.replicas if each in found)
@@ -147,6 +152,8 @@ def _for_comparison(partition: PartitionImage, found: Sequence[BrokerId], survey
         holders, missing = was_whole, ()
     elif not holders:
         holders, missing = missing or partition.replicas, ()
+    elif is_current:
+        holders = tuple(each for each in holders if each in was_whole) or holders
     return replace(
         partition,
         leader=None,

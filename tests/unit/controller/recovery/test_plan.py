@@ -171,6 +171,29 @@ def test_a_partition_waits_if_only_brokers_that_were_not_read_were_in_sync() -> 
     assert plan.topics.waiting == ["orders-0"] and plan.missing_brokers == (1, 2, 4)
 
 
+def _holders(plan: RecoveryPlan) -> set[int]:
+    return set(plan.state.image.topics["orders"].partitions[0].last_holders)
+
+
+def test_a_replica_that_is_known_to_be_out_of_sync_does_not_count_as_one_with_all_records() -> None:
+    cluster = _cluster()
+    away = _broker(cluster.state, 3)
+    cluster.fence(3)
+    first, second = _broker(cluster.state, 1), _broker(cluster.state, 2)
+    assert _holders(_plan([first, second, away])) == {1, 2}
+    assert _holders(_plan([first, away])) == {1}
+    del first.logs[:]
+    assert _holders(_plan([first, away])) == {3}  # no better log is left
+
+
+def test_old_metadata_do_not_tell_which_replicas_were_in_sync() -> None:
+    cluster = _cluster()
+    cluster.fence(3)
+    old = cluster.state
+    cluster.fence(1)
+    assert _holders(_plan(_brokers(cluster, copy=False), old)) == {1, 2, 3}
+
+
 @pytest.mark.parametrize("is_in_doubt", [True, False])
 def test_rule_43_acls_in_doubt_deny_everything(is_in_doubt: bool) -> None:
     brokers = _brokers(_cluster(), copy=not is_in_doubt)
