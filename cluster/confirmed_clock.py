@@ -52,6 +52,10 @@ class ConfirmedClock:
         majority_ms = self._majority_base_ms + self.monotonic_ms()
         return majority_ms if majority_ms - wall_ms > self._skew_max_ms else wall_ms
 
+    def own_wall_ms(self) -> int:
+        """The machine's wall time, whatever the other nodes say."""
+        return self._clock.wall_ms()
+
     @property
     def offset_ms(self) -> int | None:
         """How far the machine's clock is ahead of the majority's; None if no majority was known yet."""
@@ -110,6 +114,11 @@ def confirmed_wall_ms(clock: Clock) -> int | None:
     as in a tool that opens a log, is believed.
     """
     return clock.confirmed_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
+
+
+def own_wall_ms(clock: Clock) -> int:
+    """The time by which to check what another node has deleted. The majority's time may be that very node's."""
+    return clock.own_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
 
 
 def clock_doubt(clock: Clock) -> str | None:

@@ -19,6 +19,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import own_wall_ms
 from ...cluster.image import PartitionImage
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
@@ -188,7 +189,7 @@ class ReplicaGuard:
         replica, log = self.replica, self.replica.log
         standing = Standing(
             high_watermark=replica.high_watermark,
-            now_ms=replica.host.clock.wall_ms(),
+            now_ms=own_wall_ms(replica.host.clock),
             accepted_due_ms=log.start_mark.due_ms,
             first_batch_offset=partial(first_batch_offset, log),
             starts_over=not (replica.electable or log.is_whole_below(action.offset)),
@@ -256,7 +257,7 @@ class ReplicaGuard:
 
     def _judge(self, data: ReplicaPartitionData) -> LogStart:
         log, explanation = self.replica.log, _explanation_of(data)
-        now_ms = self.replica.host.clock.wall_ms()
+        now_ms = own_wall_ms(self.replica.host.clock)
         verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.start_mark.due_ms)
         if verdict is LogStart.EXPLAINED:
             self._accept(explanation)

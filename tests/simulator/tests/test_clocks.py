@@ -118,6 +118,23 @@ def test_rule_42_two_nodes_that_disagree_delete_nothing_until_they_agree() -> No
     simulate(1, main, brokers=1, controllers=1)
 
 
+def test_a_follower_that_returns_to_a_lone_node_with_a_wrong_clock_keeps_its_records_until_they_are_due() -> None:
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        follower = world.brokers[2]
+        follower.request_stop()
+        await world.until(lambda: not follower.running, "it stops")
+        jump(WEEK_AND_A_DAY_MS, world.brokers[1], world.controllers[1])
+        await world.until(lambda: log_of(world, 1).log_start_offset == 1, "the lone node is believed", 90)
+        follower.start()
+        await asyncio.sleep(3)
+        assert log_of(world, 2).log_start_offset == 0
+        jump(WEEK_AND_A_DAY_MS, follower)
+        await world.until(lambda: log_of(world, 2).log_start_offset == 1, "its own clock agrees", 20)
+
+    simulate(1, main, brokers=2, controllers=1)
+
+
 @pytest.mark.parametrize("kind", ["CreateTime", "LogAppendTime"])
 def test_rule_42_a_leader_whose_clock_is_behind_takes_records_and_does_not_make_them_old(kind: str) -> None:
     async def main(world: ClusterWorld) -> None:
