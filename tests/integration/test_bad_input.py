@@ -234,6 +234,7 @@ _GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=YESTERDAY_MS))
         (b"", ErrorCode.CORRUPT_MESSAGE, "header"),
         (b"GET / HTTP/1.1\r\n\r\n" * 9, ErrorCode.CORRUPT_MESSAGE, "magic"),
     ],
+    ids=lambda value: "batch" if isinstance(value, bytes) else None,  # its timestamp differs from worker to worker
 )
 def test_batch_that_is_not_what_its_header_says(
     cluster: LocalCluster, shared_topic: str, records: bytes, error: ErrorCode, message: str
