@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.image import PartitionImage
 from ...proto.identifiers import NONE_ID, Offset
 from ..log.folder.manager import LogManager
 from ..log.folder.short_logs import ShortLog
@@ -30,6 +31,7 @@ LOSS_SHOWN_MS: Final = 86_400_000
 class _Watched:
     partition: Partition
     short: ShortLog
+    was_last_holder: bool = False  # no other replica was known to have all committed records
     lost_in_epoch: int | None = None
     until_ms: int = 0
 
@@ -64,6 +66,13 @@ class MissingRecords:
         if log.missing_up_to or short.drops_records:
             self._watched[partition] = _Watched(partition, short)
 
+    def applied(self, partition: Partition, image: PartitionImage) -> None:
+        """Call this with each state of a partition, before its replica takes the role."""
+        watched = self._watched.get(partition)
+        if watched is not None and image.leader is None:
+            holders = {*image.last_holders, *image.evidence.last_known_elr}
+            watched.was_last_holder = holders == {partition.host.broker_id}
+
     def tick(self) -> None:
         """Call this every second or so."""
         for name, message in self._log_manager.rebuilt.take():
@@ -93,7 +102,9 @@ class MissingRecords:
         log.missing_up_to = Offset(0)
         self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
-        if is_whole or not (up_to or partition.replication_factor == 1):
+        leads_empty = partition.leader is not None and not log.log_end_offset  # the election found no better log
+        was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or leads_empty)
+        if is_whole or not (up_to or partition.replication_factor == 1 or was_last_copy):
             return False
         self._report_loss(watched)
         return True

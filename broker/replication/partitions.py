@@ -486,6 +486,7 @@ class Partitions:
             partition = self._partition_for(local)
             partition.guard.controllers_decide = self._image.metadata_version >= LOGS_COMPARED_LEVEL
             self._move_checks.applied(partition, local.partition)
+            self._missing_records.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
                 partition.lead(local.partition, self.clock.monotonic_ms(), log_level)

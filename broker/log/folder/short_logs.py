@@ -21,6 +21,7 @@ class ShortLog(NamedTuple):
     topic_id: TopicId | None  # None: unknown
     missing_up_to: Offset = Offset(0)  # see `PartitionLog.missing_up_to`
     drops_records: bool = False  # records are gone that may have been committed, whatever the checkpoint says
+    is_end_unknown: bool = False  # the whole log is gone, and no checkpoint tells how much of it was committed
 
 
 def find_short_logs(
@@ -41,7 +42,8 @@ def find_short_logs(
         if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
             found[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
     for name, reason in set_aside.items():
-        found[name] = ShortLog(reason, None, known.committed(name), drops_records=True)
+        is_end_unknown = name not in known.high_watermarks
+        found[name] = ShortLog(reason, None, known.committed(name), drops_records=True, is_end_unknown=is_end_unknown)
     for name, short in found.items():
         logger.warning("log_may_be_short partition=%s reason=%s", name, short.reason)
     return found

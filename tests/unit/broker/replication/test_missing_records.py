@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from klamm.broker.replication.missing_records import LOSS_SHOWN_MS
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
@@ -56,5 +57,41 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
         assert faults(cluster, 2) == [(ProblemKind.RECORDS_MISSING, 3, 5)]
         await cluster.until(lambda: not faults(cluster, 2))
         assert (partition(cluster, 2).log.log_end_offset, partition(cluster, 2).log.missing_up_to) == (5, 0)
+
+    simulated(test)
+
+
+async def reports_a_loss_with_only_segments_left(cluster: ReplicaWorld, hit: tuple[int, ...]) -> bool:
+    for number in hit:
+        broker = cluster.brokers[BrokerId(number)]
+        await broker.kill()
+        for path in broker.disk.contents():
+            if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+                broker.disk.overwrite(path, None)
+    for broker in cluster.brokers.values():
+        if not broker.running:
+            await broker.start()
+    await cluster.until(lambda: all((each := replica(cluster, n)) is not None and each.in_isr for n in hit))
+    await asyncio.sleep(2)
+    return any(kind == ProblemKind.RECORDS_LOST for number in hit for kind, _, _ in faults(cluster, number))
+
+
+@pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
+def test_rule_40_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[int, ...], is_lost: bool) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        assert not (await produce(cluster, 1)).error
+        assert await reports_a_loss_with_only_segments_left(cluster, hit) == is_lost
+
+    simulated(test)
+
+
+def test_rule_40_the_last_replica_in_sync_reports_a_loss_if_its_log_is_set_aside() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1, 2), **{"min.insync.replicas": "1"})
+        assert not (await produce(cluster, 1)).error
+        await cluster.brokers[BrokerId(2)].kill()
+        assert not (await produce(cluster, 1)).error
+        assert await reports_a_loss_with_only_segments_left(cluster, (1,))
 
     simulated(test)
