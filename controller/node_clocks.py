@@ -165,7 +165,8 @@ def _about_broker(offset_ms: int) -> str:
         if offset_ms < 0
         else "As a leader it may refuse records as too old (message.timestamp.before.max.ms)."
     )
+    growing = "its logs, also as a follower, can" if offset_ms < 0 else "the partitions that it leads"
     return (
         f"The broker's clock is {describe_offset(offset_ms)} those of most nodes. {stamps} It deletes nothing by time, "
-        f"so the partitions that it leads grow. {_ADVICE}"
+        f"so {growing} grow. {_ADVICE}"
     )
