@@ -31,7 +31,7 @@ from .damage import DamagedRange, FoundDamage
 from .epoch_cache import EpochCache, EpochEntry
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
 from .errors import CorruptFileError, DamagedBatchError
-from .folder.topic_ids import is_damaged_id
+from .folder.topic_ids import is_damaged_id, placeholder_id
 from .log_config import LogConfig
 from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
@@ -402,7 +402,10 @@ class _Loader:
     def _is_foreign(self, summary: SegmentSummary) -> bool:
         place = self._place
         is_id_certain = self._last_run.latest_epoch is not None  # the folder's checkpoint has it too
-        is_other_topic = summary.topic_id != place.topic_id and not is_damaged_id(summary.topic_id, place.topic_id)
+        is_other_topic = summary.topic_id != place.topic_id and not (
+            is_damaged_id(summary.topic_id, place.topic_id)
+            or summary.topic_id == placeholder_id(place.topic_partition.topic)
+        )
         return summary.partition != place.topic_partition.partition or (is_id_certain and is_other_topic)
 
     def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None, kept: int = 0) -> None:

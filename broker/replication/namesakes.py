@@ -38,6 +38,15 @@ def has_wrong_topic_id(logs: LogManager, key: TopicIdPartition, image: MetadataI
     )
 
 
+def correct_topic_id(logs: LogManager, local: LocalPartition, image: MetadataImage, broker_id: BrokerId) -> None:
+    """Gives the replica's log its id back if that was damaged or lost. :raises KafkaStorageError: the disk failed."""
+    name = TopicPartition(local.topic.name, local.partition.partition)
+    key = logs.logs.key_of(name)
+    if key is not None and key != local.topic_id_partition:
+        epochs_fit = has_wrong_topic_id(logs, key, image, broker_id)
+        logs.restore_topic_id(name, local.partition.topic_id, epochs_fit=epochs_fit)
+
+
 def check_namesake(
     logs: LogManager, local: LocalPartition, image: MetadataImage, broker_id: BrokerId, problems: ReplicaProblems
 ) -> bool:

@@ -20,7 +20,7 @@ from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
-from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
+from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition
 from ...proto.transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError
@@ -31,7 +31,7 @@ from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
 from .log_description import LeaderlessLogs
 from .missing_records import MissingRecords
-from .namesakes import WrongTopicIdError, check_namesake, has_wrong_topic_id
+from .namesakes import WrongTopicIdError, check_namesake, correct_topic_id, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
@@ -531,7 +531,7 @@ class Partitions:
         topic_id_partition = local.topic_id_partition
         config, log_config = self._configs_of(local.topic.name, topic_id_partition.topic_id)
         try:
-            self._log_manager.restore_topic_id(TopicPartition(local.topic.name, key[1]), topic_id_partition.topic_id)
+            correct_topic_id(self._log_manager, local, self._image, self.broker_id)
             if check_namesake(self._log_manager, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
             log = self._log_manager.create(local.topic.name, topic_id_partition.topic_id, key[1], log_config)

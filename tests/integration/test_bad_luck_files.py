@@ -168,7 +168,7 @@ def test_index_files(cluster: LocalCluster, alone: AckedRecords, clean: bool, da
             assert found_time.timestamp == records[0].timestamp
 
 
-def test_rule_24_a_folder_without_its_topic_id_is_set_aside(cluster: LocalCluster, shared: AckedRecords) -> None:
+def test_rule_24_a_folder_without_its_topic_id_gets_it_back(cluster: LocalCluster, shared: AckedRecords) -> None:
     cluster.stop_node(1)
     _tear(_folder(cluster, shared) / PARTITION_METADATA, 0.5)
     for witness in (*_folder(cluster, shared).glob("*.summary"), _data(cluster) / CHECKED_CHECKPOINT):
@@ -176,9 +176,9 @@ def test_rule_24_a_folder_without_its_topic_id_is_set_aside(cluster: LocalCluste
     before = {path.name: path.read_bytes() for path in _folder(cluster, shared).glob("*.log")}
     _goes_on(cluster, shared)
     wait_for_isr(cluster, shared.topic_partition.topic, [1, 2])
-    (aside,) = _data(cluster).glob(f"{shared.topic_partition}.*-stray")
-    assert {path.name: path.read_bytes() for path in aside.glob("*.log")} == before
-    assert str(aside) in node_log(cluster, 1)
+    assert not list(_data(cluster).glob(f"{shared.topic_partition}.*-stray"))
+    assert all((_folder(cluster, shared) / name).read_bytes().startswith(content) for name, content in before.items())
+    assert f"log_without_topic_id path={_folder(cluster, shared)}" in node_log(cluster, 1)
 
 
 # --- whose folder it is --------------------------------------------------------------------------------------------

@@ -52,7 +52,7 @@ from .run_marker import MarkedRun, RunMarker
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
 from .short_logs import ShortLog, find_short_logs
-from .topic_ids import is_damaged_id, settle_topic_id
+from .topic_ids import is_damaged_id, placeholder_id, settle_topic_id
 
 logger = logging.getLogger(__name__)
 
@@ -262,9 +262,10 @@ class LogManager:
         self._housekeeping.created(log)
         return log
 
-    def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId) -> None:
+    def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId, *, epochs_fit: bool = False) -> None:
         """Gives the log of this name the id that the metadata have, if its own is that id with damage, or if all
-        its summaries have that id. Without the metadata, the start cannot always tell which is right.
+        its summaries have that id, or if it has lost its own and `epochs_fit` the topic. Without the metadata, the
+        start cannot always tell which is right.
 
         :raises KafkaStorageError: the disk failed.
         """
@@ -273,13 +274,15 @@ class LogManager:
             return
         log = self.logs[key]
         summarized = {segment.summary.topic_id for segment in log.segments if segment.summary is not None}
-        if summarized != {topic_id} and not is_damaged_id(key.topic_id, topic_id):
+        was_lost = epochs_fit and key.topic_id == placeholder_id(topic_partition.topic)
+        if not was_lost and summarized != {topic_id} and not is_damaged_id(key.topic_id, topic_id):
             return
         log.restore_topic_id(topic_id)
         self.logs.add(self.logs.remove(key))
         self.checkpointer.files.outdate()
         if (short := self.short_logs.get(topic_partition)) is not None:
-            self.short_logs[topic_partition] = short._replace(topic_id=topic_id)
+            self.short_logs[topic_partition] = short.kept(log) if was_lost else short._replace(topic_id=topic_id)
+            self._take_shortage(log)
 
     def _add(self, log: PartitionLog) -> None:
         self.logs.add(log)
@@ -373,7 +376,7 @@ class LogManager:
         files = self.checkpointer.files
         known = files.read(clean=self.was_clean)
         self.logs.noted_high_watermarks.update(known.high_watermarks)
-        found, removable, set_aside = scan_folders(self._file_system, self._folder, partial(self._topic_id_of, known))
+        found, removable = scan_folders(self._file_system, self._folder, partial(self._topic_id_of, known))
         for path in removable:
             self._housekeeping.remove_later(path, 0)
         began_ms, now_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
@@ -415,8 +418,7 @@ class LogManager:
                     if on_progress is not None:
                         on_progress(number, len(found))
         self._take_cleaned(known)
-        without_id = dict.fromkeys(set_aside, "its folder had lost its topic id, and was set aside")
-        self._check_nothing_is_missing(known, without_id | foreign.lost)
+        self._check_nothing_is_missing(known, foreign.lost)
         logger.info(
             "logs_loaded folder=%s logs=%d clean=%s took_ms=%d",
             self._folder,

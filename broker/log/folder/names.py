@@ -6,7 +6,6 @@ import logging
 import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
-from uuid import uuid4
 
 from ....cluster.process.file_system import FileSystem
 from ....cluster.process.folder_owner import WORKER_FOLDER
@@ -15,6 +14,7 @@ from ..checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, PARTITION_METADA
 from ..offset_gaps import OFFSET_GAPS, OFFSET_GAPS_COPY
 from ..removal_marks import REMOVAL_MARKS
 from ..segments.segment import LOG_SUFFIX
+from .topic_ids import placeholder_id
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +50,6 @@ class FolderScan(NamedTuple):
 
     logs: list[FoundLog]
     removable: list[str]  # paths of folders
-    set_aside: list[TopicPartition]  # they had records, and no topic id
 
 
 def is_partition_folder(name: str) -> bool:
@@ -82,11 +81,11 @@ def _gone_name(topic_partition: TopicPartition, unique: str, suffix: str) -> str
 def scan_folders(
     file_system: FileSystem, folder: str, topic_id_of: Callable[[str, TopicPartition], TopicId | None]
 ) -> FolderScan:
-    """Finds the logs in the data folder, and sets aside those without a topic id. `topic_id_of` takes a log's folder.
+    """Finds the logs in the data folder; one without a topic id gets a placeholder. `topic_id_of` takes its folder.
 
     :raises OSError: the disk failed.
     """
-    found, removable, set_aside = [], [], []
+    found, removable = [], []
     for name in sorted(file_system.list_folder(folder)):
         directory = f"{folder}/{name}"
         if not file_system.is_folder(directory):
@@ -107,13 +106,11 @@ def scan_folders(
         elif not may_be_log(file_system, directory):
             logger.warning("unknown_folder path=%s", directory)
         elif _holds_data(file_system, directory):
-            aside = f"{folder}/{stray_name(topic_partition, uuid4().hex)}"
-            logger.error("log_without_topic_id_set_aside path=%s now=%s", directory, aside)
-            file_system.replace(directory, aside)
-            set_aside.append(topic_partition)
+            logger.error("log_without_topic_id path=%s", directory)
+            found.append(FoundLog(topic_partition, placeholder_id(topic_partition.topic), directory))
         else:  # a crash while the log was created, or a full disk without space for a new name
             file_system.remove_tree(directory)
-    return FolderScan(found, removable, set_aside)
+    return FolderScan(found, removable)
 
 
 def may_be_log(file_system: FileSystem, directory: str) -> bool:

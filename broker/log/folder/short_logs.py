@@ -10,6 +10,7 @@ from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from .offset_checkpoints import CheckpointedOffsets
+from .topic_ids import placeholder_id
 
 logger = logging.getLogger(__name__)
 
@@ -23,6 +24,13 @@ class ShortLog(NamedTuple):
     drops_records: bool = False  # records are gone that may have been committed, whatever the checkpoint says
     is_end_unknown: bool = False  # the whole log is gone, and no checkpoint tells how much of it was committed
 
+    def kept(self, log: PartitionLog) -> ShortLog:
+        """What is left of this if the log stays, because it has got its lost topic id back."""
+        missing_up_to = self.missing_up_to if self.missing_up_to > log.log_end_offset else Offset(0)
+        if log.shortening is None:
+            return ShortLog(self.reason, log.topic_id, missing_up_to)
+        return ShortLog(log.shortening.reason, log.topic_id, missing_up_to, log.shortening.drops_records)
+
 
 def find_short_logs(
     logs: LogTable, known: CheckpointedOffsets, set_aside: Mapping[TopicPartition, str], *, clean: bool
@@ -30,9 +38,11 @@ def find_short_logs(
     """If this finds any, the last stop counts as unclean. Then the controller elects this broker only after it has
     compared the logs. `set_aside` has the logs whose folders the start has set aside, and why.
     """
-    found = {}
+    found, unusable = {}, dict(set_aside)
     for log in logs.values():
-        if (short := _compare(log, known, clean=clean)) is not None:
+        if log.topic_id == placeholder_id(log.topic_partition.topic):  # lost, until `ShortLog.kept`
+            unusable[log.topic_partition] = "its folder had lost its topic id"
+        elif (short := _compare(log, known, clean=clean)) is not None:
             found[log.topic_partition] = short
     for name, recovery_point in known.recovery_points.items():
         key, facts = logs.key_of(name), known.facts.get(name)
@@ -41,7 +51,7 @@ def find_short_logs(
         committed = known.committed(name)
         if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
             found[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
-    for name, reason in set_aside.items():
+    for name, reason in unusable.items():
         is_end_unknown = name not in known.high_watermarks
         found[name] = ShortLog(reason, None, known.committed(name), drops_records=True, is_end_unknown=is_end_unknown)
     for name, short in found.items():

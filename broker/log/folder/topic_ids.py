@@ -4,6 +4,9 @@ The file has no checksum. Two witnesses have one: the summaries of the segments 
 of the data folder, which forgets a name before another topic gets it. They count if the file is unreadable, or differs
 from them in one character, or if both agree and the file is that of another topic on this broker. Any other id was
 written on purpose, or came with another log's folder.
+
+A log without any witness is loaded under a placeholder. Its leader epochs decide once the metadata are known
+(`replication/namesakes.py`).
 """
 
 from __future__ import annotations
@@ -11,7 +14,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final
+from uuid import NAMESPACE_OID, uuid5
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space
 from ....proto.identifiers import TopicId, TopicPartition
@@ -47,7 +52,7 @@ def settle_topic_id(
         logger.error("partition_metadata_torn path=%s error=%s", directory, error)
     if written is not None and written == checkpointed:
         return written
-    witnesses = (_summarized(file_system, directory), checkpointed)
+    witnesses = (_summarized(file_system, directory, name.topic), checkpointed)
     right = next((each for each in witnesses if each is not None), None)
     if right is None:
         return written
@@ -64,15 +69,22 @@ def settle_topic_id(
     return right
 
 
+@lru_cache(maxsize=16)  # a start asks for each log, topic by topic
+def placeholder_id(topic: str) -> TopicId:
+    """The id of a log whose own is lost. It never changes, so it is recognized in the files that it gets into."""
+    return uuid5(NAMESPACE_OID, f"lost id of {topic}")
+
+
 def is_damaged_id(written: TopicId, right: TopicId) -> bool:
     """True if `written` can only be `right` with one character changed."""
     is_random = right.int.bit_count() >= _RANDOM_BITS_MIN
     return is_random and differs_slightly(encode_uuid(written).encode(), encode_uuid(right).encode())
 
 
-def _summarized(file_system: FileSystem, directory: str) -> TopicId | None:
+def _summarized(file_system: FileSystem, directory: str, topic: str) -> TopicId | None:
     for name in sorted(file_system.list_folder(directory), reverse=True):
         if name.endswith(SUMMARY_SUFFIX):
             with suppress(CorruptFileError):
-                return read_summary(file_system, f"{directory}/{name}").topic_id
+                topic_id = read_summary(file_system, f"{directory}/{name}").topic_id
+                return None if topic_id == placeholder_id(topic) else topic_id
     return None

@@ -61,19 +61,36 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
     simulated(test)
 
 
-async def reports_a_loss_with_only_segments_left(cluster: ReplicaWorld, hit: tuple[int, ...]) -> bool:
+async def leave_only_segments(cluster: ReplicaWorld, hit: tuple[int, ...], *, are_zeroed: bool = False) -> None:
     for number in hit:
         broker = cluster.brokers[BrokerId(number)]
         await broker.kill()
-        for path in broker.disk.contents():
+        for path, content in broker.disk.contents().items():
             if path.endswith(("checkpoint", "partition.metadata", ".summary")):
                 broker.disk.overwrite(path, None)
+            elif are_zeroed and path.endswith(".log"):
+                broker.disk.overwrite(path, bytes(len(content)))
     for broker in cluster.brokers.values():
         if not broker.running:
             await broker.start()
     await cluster.until(lambda: all((each := replica(cluster, n)) is not None and each.in_isr for n in hit))
     await asyncio.sleep(2)
-    return any(kind == ProblemKind.RECORDS_LOST for number in hit for kind, _, _ in faults(cluster, number))
+
+
+def reports_a_loss(cluster: ReplicaWorld) -> bool:
+    return any(kind == ProblemKind.RECORDS_LOST for number in (1, 2, 3) for kind, _, _ in faults(cluster, number))
+
+
+@pytest.mark.parametrize("hit", [(1, 2, 3), (1, 2)])
+def test_rule_40_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        assert not (await produce(cluster, 1)).error
+        await leave_only_segments(cluster, hit)
+        for number in (1, 2, 3):
+            assert (partition(cluster, number).log.log_end_offset, faults(cluster, number)) == (1, [])
+
+    simulated(test)
 
 
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
@@ -81,17 +98,21 @@ def test_rule_40_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[in
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         assert not (await produce(cluster, 1)).error
-        assert await reports_a_loss_with_only_segments_left(cluster, hit) == is_lost
+        await leave_only_segments(cluster, hit, are_zeroed=True)
+        assert reports_a_loss(cluster) == is_lost
 
     simulated(test)
 
 
-def test_rule_40_the_last_replica_in_sync_reports_a_loss_if_its_log_is_set_aside() -> None:
+@pytest.mark.parametrize("are_zeroed", [False, True])
+def test_rule_40_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(are_zeroed: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2), **{"min.insync.replicas": "1"})
         assert not (await produce(cluster, 1)).error
         await cluster.brokers[BrokerId(2)].kill()
         assert not (await produce(cluster, 1)).error
-        assert await reports_a_loss_with_only_segments_left(cluster, (1,))
+        await leave_only_segments(cluster, (1,), are_zeroed=are_zeroed)
+        assert reports_a_loss(cluster) == are_zeroed
+        assert partition(cluster, 1).log.log_end_offset == (1 if are_zeroed else 2)
 
     simulated(test)

@@ -553,17 +553,28 @@ def test_a_crash_while_a_log_was_made_leaves_no_log(cut: str, place: Place) -> N
     assert manager.create("t", TOPIC_ID, 0, CONFIG).log_end_offset == 0
 
 
-def test_rule_24_data_that_lost_its_topic_id_is_set_aside(place: Place) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("epochs_fit", [False, True])
+def test_rule_24_a_log_without_topic_id_is_kept_or_set_aside(place: Place, epochs_fit: bool, restarts: bool) -> None:
     disk, _ = place
-    filled(place)
+    log = filled(place).logs[KEY]
     disk.crash()
     for path in [path for path in disk.files if path.endswith(("partition.metadata", ".summary"))]:
         del disk.files[path]
     manager = opened(place)
-    assert not manager.logs
-    assert [short.drops_records for short in manager.short_logs.values()] == [True]
-    (stray,) = [path for path in disk.folders if path.endswith("-stray")]
-    assert f"{stray}/{0:020d}.log" in disk.files
+    if restarts:  # before the metadata are known, which leaves the placeholder in summaries and the checkpoint
+        assert stop(manager)
+        manager = opened(place)
+    assert KEY not in manager.logs and manager.previous_broker_epoch is None
+    (end,) = [each.log_end_offset for each in manager.logs.values()]
+    assert end > 0
+    manager.restore_topic_id(log.topic_partition, KEY.topic_id, epochs_fit=epochs_fit)
+    assert [short.drops_records for short in manager.short_logs.values()] == [not epochs_fit]
+    manager.create("t", KEY.topic_id, 0, log.config)
+    assert stop(manager)
+    assert opened(place).logs[KEY].log_end_offset == (end if epochs_fit else 0)
+    strays = [path for path in disk.folders if path.endswith("-stray")]
+    assert [f"{stray}/{0:020d}.log" in disk.files for stray in strays] == ([] if epochs_fit else [True])
 
 
 def test_the_marker_is_not_written_if_a_log_cannot_be_closed(place: Place) -> None:
