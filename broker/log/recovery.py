@@ -40,7 +40,7 @@ from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
 from .rebuilt_files import RebuiltFiles
-from .segment_recovery import ScannedSegment, SegmentRecovery
+from .segment_recovery import ScannedSegment, SegmentRecovery, restore_gaps
 from .segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from .segments.descriptor_pool import DescriptorPool
 from .segments.segment import (
@@ -211,6 +211,8 @@ class _Loader:
         self._epochs_on_disk = () if self._checkpoint is None else self._checkpoint.entries
         self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
         self._segments = [self._segment(base) for base in self._offsets[LOG_SUFFIX]]
+        if not (self._gaps.allowed or self._offsets[SUMMARY_SUFFIX] or LEADER_EPOCH_CHECKPOINT in self._names):
+            restore_gaps(self._gaps, self._segments)  # their marker may have gone with the other small files
         self._start_mark = StartMark(file_system, place.directory)
         self._start = self._find_start()
         self._end_offset = self._segments[0].base_offset

@@ -12,7 +12,7 @@ from ...proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_
 from .epoch_cache import EpochCache
 from .epoch_recovery import EpochRun
 from .errors import CorruptFileError
-from .offset_gaps import lacks_records
+from .offset_gaps import OffsetGaps, lacks_records
 from .open_transactions import AbortMarker
 from .producer_snapshots import ProducerSnapshots, replay_batch
 from .producer_state import ProducerStates
@@ -32,6 +32,28 @@ class ScannedSegment:
     ranges: list[DamagedRange] = field(default_factory=list)
     aborts: list[AbortMarker] = field(default_factory=list)
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
+
+
+def restore_gaps(gaps: OffsetGaps, segments: Sequence[Segment]) -> None:
+    """Allows gaps if the batches show one that no damage explains: whole batches, or the segment's bounds, are on both
+    sides of the batch after it. Compaction may then have reached the end of the log.
+
+    :raises OSError: the disk failed.
+    """
+    has_gap, last = False, None
+    for segment, end_offset in zip(segments, [*(each.base_offset for each in segments[1:]), None], strict=False):
+        expected, follows_gap = segment.base_offset, False
+        for each in SegmentScan(
+            segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True
+        ).run():
+            if isinstance(each, DamagedRange):
+                expected, follows_gap = each.end_offset, False
+                continue
+            has_gap, last = has_gap or follows_gap, each.header
+            expected, follows_gap = last.next_offset, last.base_offset > expected
+        has_gap = has_gap or (follows_gap and expected == end_offset)
+    if has_gap and last is not None:
+        gaps.allow(last.next_offset, last.partition_leader_epoch)
 
 
 class SegmentRecovery:

@@ -31,6 +31,7 @@ LOSS_SHOWN_MS: Final = 86_400_000
 class _Watched:
     partition: Partition
     short: ShortLog
+    end_offset: Offset  # of the log at the start
     was_last_holder: bool = False  # no other replica was known to have all committed records
     lost_in_epoch: int | None = None
     until_ms: int = 0
@@ -64,7 +65,7 @@ class MissingRecords:
                 end_offset=log.missing_up_to,
             )
         if log.missing_up_to or short.drops_records:
-            self._watched[partition] = _Watched(partition, short)
+            self._watched[partition] = _Watched(partition, short, end)
 
     def applied(self, partition: Partition, image: PartitionImage) -> None:
         """Call this with each state of a partition, before its replica takes the role."""
@@ -102,8 +103,8 @@ class MissingRecords:
         log.missing_up_to = Offset(0)
         self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
-        leads_empty = partition.leader is not None and not log.log_end_offset  # the election found no better log
-        was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or leads_empty)
+        is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset
+        was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or is_best_log)
         if is_whole or not (up_to or partition.replication_factor == 1 or was_last_copy):
             return False
         self._report_loss(watched)

@@ -22,14 +22,16 @@ class ShortLog(NamedTuple):
     topic_id: TopicId | None  # None: unknown
     missing_up_to: Offset = Offset(0)  # see `PartitionLog.missing_up_to`
     drops_records: bool = False  # records are gone that may have been committed, whatever the checkpoint says
-    is_end_unknown: bool = False  # the whole log is gone, and no checkpoint tells how much of it was committed
+    is_end_unknown: bool = False  # records are gone, and no checkpoint tells how many of them were committed
 
     def kept(self, log: PartitionLog) -> ShortLog:
         """What is left of this if the log stays, because it has got its lost topic id back."""
         missing_up_to = self.missing_up_to if self.missing_up_to > log.log_end_offset else Offset(0)
         if log.shortening is None:
             return ShortLog(self.reason, log.topic_id, missing_up_to)
-        return ShortLog(log.shortening.reason, log.topic_id, missing_up_to, log.shortening.drops_records)
+        drops_records = log.shortening.drops_records
+        is_end_unknown = drops_records and self.is_end_unknown
+        return ShortLog(log.shortening.reason, log.topic_id, missing_up_to, drops_records, is_end_unknown)
 
 
 def find_short_logs(

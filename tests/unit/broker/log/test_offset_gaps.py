@@ -398,3 +398,31 @@ def test_a_flipped_bit_in_a_base_offset_past_the_log_end_is_damage(disk: FakeFil
         assert refused == [damaged]
         disk.flip_bit(path, 8 * (positions[damaged] + 7 - bit // 8) + bit % 8)
         log.damage.examine(damaged)
+
+
+def leave_only_segments(disk: FakeFileSystem) -> None:
+    disk.crash()
+    for path in [path for path in disk.files if not path.endswith(".log")]:
+        disk.overwrite(path, None)
+
+
+def test_rule_40_segments_alone_show_that_their_log_has_gaps(disk: FakeFileSystem) -> None:
+    log = gappy(disk, *PLACES)
+    log.close()
+    leave_only_segments(disk)
+    log = reopened(disk, clean=False)
+    assert offsets(content(log)) == [(base, base + count) for base, count, _ in PLACES]
+    assert not log.damage and (log.cleaned_by, log.cleaned_by_epoch) == (54, 4)
+
+
+@pytest.mark.parametrize("batch", range(3))
+def test_rule_40_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFileSystem, batch: int) -> None:
+    log = gappy(disk, (0, 1, 0), (1, 1, 0), (2, 1, 0), config=LogConfig())
+    path, size = log.segments.active.path, log.size_bytes // 3
+    log.close()
+    leave_only_segments(disk)
+    data = bytearray(disk.contents()[path])
+    data[batch * size + 7] ^= 16
+    disk.overwrite(path, bytes(data))
+    reopened(disk, clean=False)
+    assert MARKER not in disk.files

@@ -116,3 +116,19 @@ def test_rule_40_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(a
         assert partition(cluster, 1).log.log_end_offset == (1 if are_zeroed else 2)
 
     simulated(test)
+
+
+@pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
+def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        for _ in range(2):
+            assert not (await produce(cluster, 1)).error
+        for number in hit:
+            path, disk = partition(cluster, number).log.segments.active.path, cluster.brokers[BrokerId(number)].disk
+            data = disk.contents()[path]
+            disk.overwrite(path, data[:-4] + b"junk")
+        await leave_only_segments(cluster, hit)
+        assert reports_a_loss(cluster) == is_lost
+
+    simulated(test)
