@@ -132,3 +132,27 @@ def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, .
         assert reports_a_loss(cluster) == is_lost
 
     simulated(test)
+
+
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)])
+def test_rule_40_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ...]) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1, 2))
+        for _ in range(2):
+            assert not (await produce(cluster, 1)).error
+        cut = partition(cluster, 2).log.segments.active.path
+        for number in (1, 2):
+            broker = cluster.brokers[BrokerId(number)]
+            await broker.stop()
+            for path, content in broker.disk.contents().items():
+                if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+                    broker.disk.overwrite(path, None)
+                elif path == cut:
+                    broker.disk.overwrite(path, content[: len(content) // 2])
+        for number in order:
+            await cluster.brokers[BrokerId(number)].start()
+            await asyncio.sleep(10)
+        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
+        assert [(partition(cluster, n).log.log_end_offset, faults(cluster, n)) for n in (1, 2)] == [(2, [])] * 2
+
+    simulated(test)
