@@ -52,6 +52,7 @@ def _imported(who: str) -> list[set[str]]:
     return [set(line.split()) for line in done.stdout.splitlines()]
 
 
+@pytest.mark.slow
 def test_the_launcher_imports_them_only_for_later_clusters() -> None:
     at_start, later = _imported("launcher")
     assert not at_start & (AT_FIRST_USE | BY_SETTINGS)
@@ -59,6 +60,7 @@ def test_the_launcher_imports_them_only_for_later_clusters() -> None:
     assert not later & NEVER_AHEAD
 
 
+@pytest.mark.slow
 def test_every_other_broker_imports_at_its_start_what_any_client_can_make_it_use() -> None:
     at_start, _ = _imported("broker")
     assert at_start >= AT_FIRST_USE

@@ -43,6 +43,7 @@ def test_a_node_certificate_comes_with_its_settings(folder: Path) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_node_certificate_for_one_role_names_only_that_role(folder: Path) -> None:
     certs(folder, "node", "1", "::1", "--role", "controller")
     paths = (folder / "certs" / "node-1.pem", folder / "certs" / "ca.pem")

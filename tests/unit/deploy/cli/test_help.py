@@ -60,6 +60,7 @@ def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand)
 
 
 @pytest.mark.parametrize("group", ["", *(each.name for each in COMMANDS if isinstance(each.load(), Commands))])
+@pytest.mark.slow
 def test_no_description_of_a_command_is_cut(group: str) -> None:
     shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}).stdout
     commands = shown.partition("Commands:\n")[2].splitlines()

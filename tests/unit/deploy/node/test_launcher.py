@@ -111,6 +111,7 @@ def test_exit_codes_are_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("program", ["harness.described_process", "harness.there_is_none"])
+@pytest.mark.slow
 def test_nodes_of_a_branch_are_like_all_others(tmp_path: Path, program: str) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -145,6 +146,7 @@ def test_a_launcher_with_a_thread_refuses_to_fork(tmp_path: Path) -> None:
             assert not stdout.read()
 
 
+@pytest.mark.slow
 def test_the_modules_of_nodes_start_no_thread_and_draw_nothing_when_they_are_imported() -> None:
     done = subprocess.run([sys.executable, "-P", "-c", HOLDS_DICE], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["1"], "all nodes of a cluster would draw the same numbers"

@@ -389,6 +389,7 @@ def test_rule_18_nothing_vouches_for_a_log_that_starts_over(place: Place) -> Non
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_rule_18_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
     for changes in range(100):
         place = disk, _ = FakeFileSystem(), FakeClock()
