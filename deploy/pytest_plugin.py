@@ -268,7 +268,7 @@ def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
     """Why a test fails although its own assertions hold."""
     reasons: list[str] = []
     reasons += kit._programs.problems()
-    reasons += kit._faults.complaints()
+    reasons += kit._faults.problems()
     return reasons
 
 

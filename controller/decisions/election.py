@@ -211,7 +211,7 @@ class PartitionChange:
         )
 
     def _may_remove(self, target: _Target) -> bool:
-        """A replica in sync may be damaged, and one that is to be removed may have the only whole copy (rule 39)."""
+        """True if the old replicas may be removed. They may have the only undamaged copy of the log (rule 39)."""
         if self.has_whole_target or self.version < LOGS_COMPARED:
             return True
         return not all(replica in self.live.reporting for replica in target.target_replicas)  # an older one cannot say

@@ -59,7 +59,7 @@ class BrokerLink:
             yield json.loads(b"[%b]" % lines.replace(b"\n", b","))
 
     def send(self, *message: Any) -> None:
-        """If the broker takes no more, this ends the connection. It then connects again, and gets the faults anew."""
+        """Sends a message. If that fails, closes the connection; the broker reconnects and gets all faults again."""
         line = encode(*message)
         try:
             self._connection.sendall(line)

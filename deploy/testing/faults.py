@@ -51,7 +51,7 @@ class Faults:
     def unfired(self) -> list[Fault]:
         return [each for each in self._added if not each.is_optional and not each.hits]
 
-    def complaints(self) -> list[str]:
+    def problems(self) -> list[str]:
         """A line for each fault that never fired, or could not be carried out."""
         if self.are_all_optional:
             return []

@@ -113,8 +113,8 @@ class Kit(Assertions):
         """:raises AssertionError: a fault never fired, or a program has crashed for good"""
         __tracebackhide__ = True
         try:
-            if error is None and (complaints := [*self._programs.problems(), *self._faults.complaints()]):
-                raise AssertionError("\n".join(complaints))
+            if error is None and (problems := [*self._programs.problems(), *self._faults.problems()]):
+                raise AssertionError("\n".join(problems))
         finally:
             self.close()
 

@@ -128,7 +128,7 @@ class Load:
         return {name: client.done for name, client in self.clients.items()}
 
     def finish(self) -> tuple[list[str], list[str]]:
-        """Ends the load; complaints, and what was done in words.
+        """Ends the load; problems, and what was done in words.
 
         :raises ClientError: a client failed or could not finish.
         """

@@ -95,7 +95,7 @@ class Restarts:
 def soak(
     cluster: LocalCluster, minutes: float, restarts: int, folder: Path, rate: float | None
 ) -> tuple[Sampler, list[str], list[Point], list[str]]:
-    """What was recorded, complaints, restarts, and facts for the reader."""
+    """What was recorded, problems, restarts, and facts for the reader."""
     fill_remembered_responses(cluster)
     if rate is None:
         print("measuring the capacity ...", file=sys.stderr, flush=True)

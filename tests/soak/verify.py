@@ -1,4 +1,4 @@
-"""Was every acked record read, once? Pure: what the clients said at their end goes in, complaints come out."""
+"""Was every acked record read, once? Pure: what the clients said at their end goes in, problems come out."""
 
 from __future__ import annotations
 

@@ -148,7 +148,7 @@ class SetAsideFolders:
     # -- setting aside
 
     def may_keep(self, log: PartitionLog) -> bool:
-        """True if this log has records, and there is room to keep all of it as a precaution. Then call `trim`."""
+        """True if this log has records and fits in the space for set-aside logs. Call `trim` after keeping it."""
         return 0 < log.size_bytes <= self._bytes_max and not self._disk.gauge.refuses_copies
 
     async def trim(self) -> None:
