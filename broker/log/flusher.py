@@ -143,6 +143,8 @@ class Flusher:
                 if segment is not self._segments.active:
                     segment.write_indexes(final=False)
         except OSError as error:  # no sync has failed, so the log is intact
+            if isinstance(error, FileNotFoundError):
+                self._storage.on_not_found()
             if lacks_descriptors(error):
                 raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
             raise KafkaStorageError(f"{self._storage.topic_partition}: an index cannot be written: {error}") from error
@@ -162,7 +164,7 @@ class Flusher:
             for index in aborted:
                 await asyncio.to_thread(index.sync)
             epochs_written = self._epochs_written
-            await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
+            await self._sync_names()
         except OSError as error:
             if self._storage.closed:  # deleted while the sync ran
                 logger.info("flush_of_closed_log partition=%s error=%s", self._storage.topic_partition, error)
@@ -193,9 +195,18 @@ class Flusher:
             finally:
                 segment.unpin()
         except FileNotFoundError:
-            if not segment.removed:
+            if self._storage.closed:
                 raise
+            if not segment.removed:  # there is nothing left to sync, and the repair syncs what it writes
+                self._storage.on_not_found()
         await self._sync_indexes(segment)
+
+    async def _sync_names(self) -> None:
+        try:
+            await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
+        except FileNotFoundError:
+            self._storage.on_not_found()  # makes the folder again
+            await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
 
     async def _sync_indexes(self, segment: Segment) -> None:
         if segment is self._segments.active or segment.removed or segment.indexes_synced:
@@ -221,7 +232,10 @@ class Flusher:
         if not self._is_needed(target) and not self.epochs_unsynced:
             return
         for segment in unsynced:
-            descriptor = segment.pin()
+            try:
+                descriptor = segment.pin()
+            except FileNotFoundError:
+                continue  # the next start notices that, as if it had been deleted after the stop
             try:
                 self._file_system.sync(descriptor)
             finally:

@@ -23,7 +23,6 @@ from ...cluster.process.file_system import sync_file, write_all
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...proto.transport.shielding import to_the_end
-from .checkpoints import restore_topic_id
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
 from .repair_piece import Piece, epochs_with
@@ -132,22 +131,9 @@ class LogRepair:
     def _is_ready(self) -> bool:
         if self._log.closed or self._log.failure is not None:
             return False
-        self._restore_folder()
+        self._log.lost_files.restore_folder()
         self._old_segments.settle()
         return True
-
-    def _restore_folder(self) -> None:
-        """Makes the log's folder again if somebody has deleted it: the open files may be the only copy. A data folder
-        that is gone stays so, because it may be a disk that is no longer mounted.
-        """
-        storage = self._log.storage
-        file_system, parent = storage.file_system, storage.directory.rpartition("/")[0]
-        if file_system.is_folder(storage.directory) or not file_system.is_folder(parent):
-            return
-        file_system.make_folder(storage.directory)
-        restore_topic_id(file_system, storage.directory, self._log.topic_id)
-        file_system.sync_folder(parent)
-        storage.note_rebuilt(f"{storage.directory} is missing", "memory")
 
     def _roll_past(self, segment: Segment, now_ms: int) -> None:
         if segment is self._log.segments.active:

@@ -22,7 +22,17 @@ logger = logging.getLogger(__name__)
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
 
-    __slots__ = ("closed", "directory", "failure", "file_system", "on_failure", "pool", "rebuilt", "topic_partition")
+    __slots__ = (
+        "closed",
+        "directory",
+        "failure",
+        "file_system",
+        "on_failure",
+        "on_not_found",
+        "pool",
+        "rebuilt",
+        "topic_partition",
+    )
 
     def __init__(
         self,
@@ -40,6 +50,15 @@ class LogStorage:
         self.failure: str | None = None
         self.closed = False
         self.on_failure: Callable[[TopicPartition], None] | None = None
+        self.on_not_found: Callable[[], None] = lambda: None
+        """Call this on the event loop when a file of the log was not found; see `LostFiles.notice`."""
+
+    def has_lost_folder(self) -> bool:
+        """True if somebody has deleted the log's folder. False if the data folder is gone too, because that may be a
+        disk that is no longer mounted.
+        """
+        file_system = self.file_system
+        return not file_system.is_folder(self.directory) and file_system.is_folder(self.directory.rpartition("/")[0])
 
     def fail(self, reason: str) -> None:
         """Marks the log as unusable."""
@@ -57,7 +76,11 @@ class LogStorage:
         return KafkaStorageError(f"{self.topic_partition}: {self.failure}")
 
     def error(self, what: str, error: Exception) -> KafkaStorageError:
-        """`error` as callers of the log expect it; if descriptors ran out, frees some for the next attempt."""
+        """`error` as callers of the log expect it. For the next attempt, it frees descriptors if they ran out, and has
+        lost files repaired.
+        """
+        if isinstance(error, FileNotFoundError):
+            self.on_not_found()
         if lacks_descriptors(error):
             self.pool.free_descriptors()
             return DescriptorsExhaustedError(self.topic_partition, error)

@@ -45,6 +45,7 @@ from .log_parts import AppendedBatch as AppendedBatch  # re-exported for those w
 from .log_parts import LogInternals, LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
+from .lost_files import LostFiles
 from .offset_gaps import OffsetGaps, lacks_records
 from .old_segments import OldSegments
 from .open_transactions import AbortedTransaction
@@ -94,6 +95,10 @@ class PartitionLog:
             lambda: (self.log_start_offset, self.log_end_offset),
             lambda: self.topic_id,
         )
+        self.lost_files = LostFiles(
+            storage, parts.segments, self.damage, lambda: self.log_start_offset, lambda: self.topic_id
+        )
+        storage.on_not_found = self.lost_files.notice
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
         self.cleaned_to = Offset(0)
@@ -413,6 +418,7 @@ class PartitionLog:
         """Begins a new segment. `to_delete`: the old one is deleted next. :raises OSError: the disk failed; the old
         segment stays active.
         """
+        self.lost_files.restore_folder()
         if len(self._segments) == 1 and self._flusher.recovery_point <= self._segments.base_offset and not to_delete:
             # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
             storage = self.storage
@@ -569,6 +575,7 @@ class PartitionLog:
         """
         self.storage.check_descriptors(self._segments.active.path)
         try:
+            self.lost_files.restore_folder()
             self._old_segments.settle()
             if offset >= self.log_end_offset:
                 self._epochs.truncate_from_end(self.log_end_offset)
@@ -636,6 +643,7 @@ class PartitionLog:
         """
         self.storage.check_descriptors(self._segments.active.path)
         try:
+            self.lost_files.restore_folder()
             self._old_segments.settle()
             self._restart_at(offset)
             self.uncleanable = None

@@ -193,13 +193,3 @@ def check_identities(log: PartitionLog, segments: Iterable[Segment]) -> None:
     for segment in tuple(segments):
         if not log.closed and not segment.removed:
             log.damage.check_identity(segment)
-
-
-def check_files(log: PartitionLog) -> None:
-    """Notices files that were deleted, shortened or replaced. Reads nothing but their sizes, unless one is wrong.
-
-    :raises OSError: the disk failed.
-    """
-    for segment in tuple(log.segments):
-        if segment is log.segments.active or log.damage.end_of(segment) > log.log_start_offset:
-            log.damage.check_file(segment)

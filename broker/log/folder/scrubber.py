@@ -18,7 +18,7 @@ from ....proto.errors import KafkaStorageError
 from ....proto.transport.shielding import to_the_end
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
-from ..scrub import check_files, scrub_steps
+from ..scrub import scrub_steps
 from .config import LogManagerConfig
 
 logger = logging.getLogger(__name__)
@@ -120,6 +120,6 @@ class LogScrubber:
                     continue
                 count += log.segment_count
                 try:
-                    check_files(log)
+                    log.lost_files.check()
                 except OSError as error:
                     logger.warning("log_scrub_failed partition=%s error=%s", log.topic_partition, error)

@@ -524,6 +524,9 @@ class Segment:
     def cut_at(self, position: int, end_offset: int) -> None:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""
         self.remove_summary()
+        if not self.is_open and self._file_system.status(self.path) is None:
+            # Somebody has deleted it. Zeros stand for what is left of its damaged range.
+            self._file_system.close(self._file_system.open(self.path, create=True))
         self._file_system.truncate(self.descriptor(), position)
         self.size = position
         self.damage = tuple(each for each in self.damage if each.first_offset < end_offset)

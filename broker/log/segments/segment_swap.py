@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, remove_if_present
@@ -89,7 +90,8 @@ class SegmentSwap:
             return self.finish()
         self.new.remove()
         # From here on the new segment must not reappear, or a restart would undo the coming change.
-        self._file_system.sync_folder(self._directory)
+        with suppress(FileNotFoundError):  # nor does it if somebody has deleted the folder
+            self._file_system.sync_folder(self._directory)
         return []
 
 

@@ -26,7 +26,7 @@ from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignment
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.transport.cancellation import end_tasks
-from ...log.scrub import check_files, check_identities, scrub_log
+from ...log.scrub import check_identities, scrub_log
 from ..streams.command_sender import CommandSender, Submit
 
 if TYPE_CHECKING:
@@ -147,7 +147,7 @@ def _check_files(partition: Partition) -> bool:
     if log.closed:
         return False
     try:
-        check_files(log)
+        log.lost_files.check()
         check_identities(log, log.segments.from_offset(log.log_start_offset))
     except OSError as error:
         logger.warning("log_scrub_failed partition=%s error=%s", partition, error)

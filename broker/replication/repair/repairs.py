@@ -257,7 +257,9 @@ class Repairs:
             )
         else:
             problems.clear(*name, ProblemKind.UNREPAIRABLE)
-        if running.failure:
+        if partition.log.failure is not None:
+            what_next = "The repair waits for a restart of the broker, because the log has failed."
+        elif running.failure:
             what_next = f"The repair cannot write: {running.failure}. Check the disk."
         elif running.repair.silent:
             what_next = f"The repair waits for {brokers_named(running.repair.silent)}, which must be running."

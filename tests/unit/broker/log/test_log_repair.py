@@ -19,7 +19,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.repair_piece import PeerLog, checked_piece, epochs_with
-from klamm.broker.log.scrub import check_files, scrub_log
+from klamm.broker.log.scrub import scrub_log
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import filler
@@ -189,7 +189,7 @@ def test_a_file_that_is_deleted_while_it_is_open_is_written_again_without_a_peer
     disk, log = _filled()
     whole = content(log)
     disk.remove(_path(log, number))
-    check_files(log)
+    log.lost_files.check()
     (segment,) = log.damage.differing
     assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS)) and not log.damage
     log.close()
@@ -204,7 +204,7 @@ def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is
         if is_open:
             segment.descriptor()
     disk.lose_folder(DIRECTORY)
-    check_files(log)
+    log.lost_files.check()
     for segment in tuple(log.damage.differing):
         assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS))
     assert (_repair(log, peer) == 0) == is_open
@@ -217,7 +217,7 @@ def test_a_repair_does_not_make_a_data_folder_that_is_gone() -> None:
     disk, log = _filled()
     content(log)
     disk.lose_folder("/data")
-    check_files(log)
+    log.lost_files.check()
     with pytest.raises(KafkaStorageError, match="cannot be written again"):
         run_in_line(LogRepair(log).restore_file(log.damage.differing[0], NOW_MS))
     assert not disk.is_folder("/data")

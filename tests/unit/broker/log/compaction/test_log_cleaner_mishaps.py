@@ -51,6 +51,24 @@ def test_a_swap_that_fails_in_its_last_step_marks_the_log_as_failed(skip: int) -
     assert table(again.log) == expected
 
 
+def test_rule_40_a_folder_that_is_deleted_before_a_swap_does_not_fail_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = CleanedDisk()
+    fill(disk.log)
+    disk.flush()
+    clean = Cleaning.clean
+
+    def clean_and_lose(*arguments: Any) -> object:
+        cleaned = clean(*arguments)
+        for segment in disk.log.segments:
+            segment.close_file()
+        disk.disk.lose_folder(disk.log.directory)
+        return cleaned
+
+    monkeypatch.setattr(Cleaning, "clean", clean_and_lose)
+    assert not run_in_line(disk.manager.cleaner.clean_filthiest())
+    assert disk.log.failure is None
+
+
 def test_a_tombstone_that_the_map_had_no_space_for_stays_for_its_own_time() -> None:
     """The batch also holds a tombstone from an earlier cleaning, whose delete horizon must not apply to this one."""
     disk = CleanedDisk(config=replace(COMPACTED, delete_retention_ms=1_000))

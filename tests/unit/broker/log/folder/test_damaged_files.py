@@ -22,7 +22,7 @@ from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.scrub import check_files, scrub_log
+from klamm.broker.log.scrub import scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.cluster.process.file_system import RealFileSystem
@@ -431,7 +431,7 @@ def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_
         assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.overwrite(path, older[path])
     log = log if is_running else opened(disk).logs[COMPACTED_KEY]
-    check_files(log)
+    log.lost_files.check()
     assert (ranges(log), set_aside(disk)) == ([(0, base_of(following))], [older[path]])
 
 

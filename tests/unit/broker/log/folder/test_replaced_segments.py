@@ -13,7 +13,7 @@ from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.repair_piece import Piece
-from klamm.broker.log.scrub import check_files, scrub_log
+from klamm.broker.log.scrub import scrub_log
 from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.identifiers import Offset
 
@@ -109,7 +109,7 @@ def scrub(folder: Folder) -> None:
 
 
 def watch(folder: Folder) -> None:
-    check_files(folder.log())
+    folder.log().lost_files.check()
 
 
 def verify(folder: Folder) -> None:

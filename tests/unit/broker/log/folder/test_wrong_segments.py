@@ -13,7 +13,6 @@ from harness.log_builder import content
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.scrub import check_files
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition
 from klamm.proto.records.batch import batches
 
@@ -69,7 +68,7 @@ class Folder:
         for path, data in changes(self.disk.contents()).items():
             self.disk.overwrite(path, data)
         if stop == "running":
-            check_files(self.log())
+            self.log().lost_files.check()
         else:
             self.start()
 

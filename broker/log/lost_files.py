@@ -1,0 +1,69 @@
+"""Notices files and folders of an open log that somebody has deleted, so that they count as damage (rule 40).
+
+The disk has not failed then, and neither does the log: whoever meets such a file goes on or tries again, and
+`replication/repair/` writes the segment again from its open descriptor or from another replica.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from ...proto.identifiers import Offset, TopicId
+from .checkpoints import restore_topic_id
+from .damage import LogDamage
+from .log_storage import LogStorage
+from .segments.segment_list import SegmentList
+
+logger = logging.getLogger(__name__)
+
+
+class LostFiles:
+    """One per log. Lives on the event loop."""
+
+    def __init__(
+        self,
+        storage: LogStorage,
+        segments: SegmentList,
+        damage: LogDamage,
+        log_start_offset: Callable[[], Offset],
+        topic_id: Callable[[], TopicId],
+    ) -> None:
+        self._storage = storage
+        self._segments = segments
+        self._damage = damage
+        self._log_start_offset = log_start_offset
+        self._topic_id = topic_id
+
+    def check(self) -> None:
+        """Notices files that were deleted, shortened or replaced. Reads nothing but their sizes, unless one is wrong.
+
+        :raises OSError: the disk failed.
+        """
+        for segment in tuple(self._segments):
+            if segment is self._segments.active or self._damage.end_of(segment) > self._log_start_offset():
+                self._damage.check_file(segment)
+
+    def restore_folder(self) -> bool:
+        """Makes the log's folder again if it is lost, and notes its segments as damage. Returns True if it was lost.
+
+        :raises OSError: the disk failed.
+        """
+        storage = self._storage
+        if storage.closed or not storage.has_lost_folder():  # a new log may have the folder of a closed one
+            return False
+        file_system = storage.file_system
+        file_system.make_folder(storage.directory)
+        restore_topic_id(file_system, storage.directory, self._topic_id())
+        file_system.sync_folder(storage.directory.rpartition("/")[0])
+        storage.note_rebuilt(f"{storage.directory} is missing", "memory")
+        self.check()
+        return True
+
+    def notice(self) -> None:
+        """Call this when a file was not found. A failure is only logged, because the scrub looks again."""
+        try:
+            if not self._storage.closed and not self.restore_folder():
+                self.check()
+        except OSError as error:
+            logger.warning("log_files_not_checked partition=%s error=%s", self._storage.topic_partition, error)
