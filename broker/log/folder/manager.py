@@ -324,7 +324,8 @@ class LogManager:
         log = self.logs[topic_id_partition]
         self._undeleted.add(topic_id_partition)
         path = self._rename(topic_id_partition, deleted_name(log.topic_partition, uuid4().hex))
-        self._housekeeping.remove_later(path, log.config.file_delete_delay_ms)
+        if path is not None:
+            self._housekeeping.remove_later(path, log.config.file_delete_delay_ms)
         logger.info("log_deleted partition=%s folder=%s", log.topic_partition, path)
 
     def is_being_deleted(self, topic_id_partition: TopicIdPartition) -> bool:
@@ -341,30 +342,37 @@ class LogManager:
 
     def set_aside(
         self, topic_id_partition: TopicIdPartition, reason: SetAsideReason = SetAsideReason.STRAY
-    ) -> SetAside:
-        """Rule 24: keeps a log with an unknown topic id under another name. An operator may remove it.
+    ) -> SetAside | None:
+        """Rule 24: keeps a log with an unknown topic id under another name. An operator may remove it. Returns
+        None if somebody has deleted its folder; the log is then forgotten.
 
         :raises KafkaStorageError: the disk failed.
         """
         log, unique = self.logs[topic_id_partition], uuid4().hex
         path = self._rename(topic_id_partition, stray_name(log.topic_partition, unique))
+        if path is None:
+            return None
         logger.warning("log_set_aside partition=%s topic_id=%s folder=%s", log.topic_partition, log.topic_id, path)
         return self.set_aside_folders.renamed(log, unique, reason)
 
-    def _rename(self, key: TopicIdPartition, name: str) -> str:
+    def _rename(self, key: TopicIdPartition, name: str) -> str | None:
+        """Removes a log, and returns the new path of its folder; None if that is lost."""
         log = self.logs[key]
-        path = f"{self._folder}/{name}"
+        path, is_lost = f"{self._folder}/{name}", False
         try:
             self._file_system.replace(log.directory, path)
         except OSError as error:
-            raise KafkaStorageError(f"{log.topic_partition}: cannot rename {log.directory}: {error}") from error
+            is_lost = isinstance(error, FileNotFoundError) and log.storage.has_lost_folder()
+            if not is_lost:
+                raise KafkaStorageError(f"{log.topic_partition}: cannot rename {log.directory}: {error}") from error
+            logger.warning("log_folder_lost partition=%s folder=%s", log.topic_partition, log.directory)
         log.close_files()
         self._undeleted.discard(key)
         self.logs.remove(key)
         self._housekeeping.forget(log)
         self.cleaner.forget(log)
         self.checkpointer.files.outdate()
-        return path
+        return None if is_lost else path
 
     # -- start
 

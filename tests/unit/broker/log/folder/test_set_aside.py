@@ -133,7 +133,7 @@ def test_what_the_disk_cannot_read_does_not_hold_up_the_rest() -> None:
 def test_rule_24_strays_are_listed_even_without_a_description_and_can_be_dropped() -> None:
     folder = Folder(bytes_max=0)
     entry = folder.manager.set_aside(TopicIdPartition(TOPIC_ID, 0))
-    assert folder.entries() == [entry]
+    assert entry is not None and folder.entries() == [entry]
     assert (entry.reason, entry.end_offset, entry.size_bytes) == (SetAsideReason.STRAY, 20, 20 * BATCH_BYTES)
     folder.disk.flip_bit(f"/data/{entry.name}/set-aside.json", 0)
     assert [(each.id, each.first_offset, each.end_offset) for each in folder.entries()] == [(entry.id, 0, None)]
