@@ -126,11 +126,15 @@ class Interruption(Fault):
         self._client.cluster.cut_off(request.broker)
         self._control.requests()  # a round trip: the broker has now handled the signal that closes its connections
         self.release()
-        # Without the others it never answers acks=all, so that is not waited for.
-        poll(
-            lambda: any(each.id == request.id and each.outcome != "pending" for each in self._control.requests()),
-            deadline=monotonic() + (_ACK_SECONDS_MAX if request.acks in (0, 1) else _ALONE_SECONDS),
-        )
+        if request.acks in (0, 1):  # without the others, it never answers acks=all
+            poll(
+                lambda: any(each.id == request.id and each.outcome != "pending" for each in self._control.requests()),
+                deadline=monotonic() + _ACK_SECONDS_MAX,
+            )
+        # A request counts as answered before its response is written. If that died with the broker, the client would
+        # send the records again, and none would be lost. The round trip waits for a broker that did not run meanwhile.
+        pause(_ALONE_SECONDS)
+        self._control.requests()
         self._kill_broker(request)
 
     def _bad_record(self, request: SeenRequest) -> None:
