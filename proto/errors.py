@@ -528,7 +528,7 @@ class StaleBrokerEpochError(KafkaError, code=ErrorCode.STALE_BROKER_EPOCH):
 
 
 class OffsetNotAvailableError(RetriableError, code=ErrorCode.OFFSET_NOT_AVAILABLE):
-    """The new leader does not know its high watermark yet."""
+    """The new leader does not know its high watermark yet; it needs min.insync.replicas replicas in sync for that."""
 
 
 class MemberIdRequiredError(KafkaError, code=ErrorCode.MEMBER_ID_REQUIRED):

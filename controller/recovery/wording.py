@@ -7,6 +7,7 @@ from typing import Final
 
 from ...cluster.recovery import KEEP_EVERYTHING
 from ...proto.recovery_pb2 import Survey
+from ..decisions.election import TopicRules
 from .plan import RecoveryPlan
 
 _NAMES_SHOWN: Final = 20
@@ -40,6 +41,12 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
     ):
         if names:
             lines.append(f"{what}: {_listed(names)}.")
+    if stalled := _without_enough_replicas(plan):
+        lines.append(
+            f"Too few replicas are left for min.insync.replicas of these topics: {_listed(stalled)}. Until new brokers "
+            "have copied them, writes with acks=all fail, and consumers and backups may wait. To go on with fewer "
+            "copies, run `klamm topics alter TOPIC --config min.insync.replicas=1` after the start."
+        )
     lines += _doubts(plan)
     lines.append(
         f"Leader epochs go on from {image.first_leader_epoch}, producer ids from {image.next_producer_id}, and broker "
@@ -49,6 +56,19 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
         lines.append(f"metadata.version becomes {image.metadata_version}, so all nodes need this version of Klamm.")
     lines.append(f"The quorum will consist of these controllers: {_listed(voters)}. Their old files are kept.")
     return lines
+
+
+def _without_enough_replicas(plan: RecoveryPlan) -> list[str]:
+    """The high watermark of these topics cannot move, so what a killed broker had not checkpointed stays hidden."""
+    rules, missing = TopicRules(plan.state.image), set(plan.missing_brokers)
+    stalled = {
+        topic.name
+        for topic, each in (plan.state.image.partitions() if missing else ())
+        if 0
+        < len(set(each.replicas) - missing)
+        < rules.of(topic.name).effective_min_insync_replicas(len(each.replicas))
+    }
+    return sorted(stalled)
 
 
 def _doubts(plan: RecoveryPlan) -> Iterator[str]:

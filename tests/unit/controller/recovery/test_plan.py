@@ -99,6 +99,15 @@ def test_a_surviving_controller_that_has_all_loses_nothing_and_brings_no_deleted
     assert plan.state.image.configs == cluster.image.configs and not plan.state.image.recovery.unset_topics
 
 
+@pytest.mark.parametrize("left", [1, 2, 4])
+def test_the_plan_names_the_topics_that_have_too_few_replicas_left(left: int) -> None:
+    cluster = _cluster()
+    cluster.configure("orders", min_insync_replicas="2")
+    cluster.create_topic("single", assignments=[[1]])
+    lines = describe_plan(_plan(_brokers(cluster)[:left], cluster.state), Survey(), [1])
+    assert any("min.insync.replicas of these topics: orders." in line for line in lines) == (left == 1)
+
+
 def test_the_copy_of_a_broker_is_better_than_an_old_controller_that_went_on() -> None:
     cluster, restored = _cluster(), _cluster()
     cluster.configure("orders", retention_ms="-1")
