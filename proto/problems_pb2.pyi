@@ -47,7 +47,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     LOG_FAILED: _ProblemKind.ValueType  # 9
     """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
-    """a replica has missed tombstones or markers, and must copy its log anew"""
+    """a replica must copy its log anew, mostly because it has missed tombstones or markers"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
     """a replica's log ends below what it knows to be committed, and waits for a leader"""
     RECORDS_LOST: _ProblemKind.ValueType  # 25
@@ -104,7 +104,7 @@ FILE_DAMAGED: ProblemKind.ValueType  # 8
 LOG_FAILED: ProblemKind.ValueType  # 9
 """a replica takes no records, because its disk has failed a write or a sync"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
-"""a replica has missed tombstones or markers, and must copy its log anew"""
+"""a replica must copy its log anew, mostly because it has missed tombstones or markers"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24
 """a replica's log ends below what it knows to be committed, and waits for a leader"""
 RECORDS_LOST: ProblemKind.ValueType  # 25

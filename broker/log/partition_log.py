@@ -49,6 +49,7 @@ from .lost_files import LostFiles
 from .offset_gaps import OffsetGaps, lacks_records
 from .old_segments import OldSegments
 from .open_transactions import AbortedTransaction
+from .presumed_id import PresumedId
 from .removal_marks import RemovalMarks
 from .segment_roller import SegmentRoller
 from .segments.batch_time import FindFirst, first_record_at
@@ -110,6 +111,7 @@ class PartitionLog:
         self.removal_marks = RemovalMarks(storage.file_system, storage.directory)
         if parts.gaps.allowed:
             self.removal_marks.load(self.cleaned_by)
+        self.presumed_id = PresumedId(storage.file_system, storage.directory)
         self.uncleanable: str | None = None  # why compaction skips this log until the next start
         # Writes what a restart must know about this log. Blocks.
         self.checkpoint_now: Callable[[PartitionLog], None] | None = None
@@ -683,6 +685,7 @@ class PartitionLog:
         self.damage.state_is_whole()
         self._gaps.log_was_emptied()
         self.removal_marks.limit_to(0)
+        self.presumed_id.clear()
         self.cleaned_by = Offset(0)
         self._flush_at = self._next_flush_offset()
         self.uncleaned_from(Offset(0))
@@ -795,9 +798,11 @@ class PartitionLog:
         """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
         return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
-    def restore_topic_id(self, topic_id: TopicId) -> None:
-        """Corrects an id that was read from a damaged file. :raises KafkaStorageError: the disk failed."""
+    def restore_topic_id(self, topic_id: TopicId, *, is_presumed: bool = False) -> None:
+        """Corrects an id that was read from a damaged file, or was lost. :raises KafkaStorageError: the disk failed."""
         try:
+            if is_presumed:
+                self.presumed_id.set()
             self.small_files.restore_topic_id(topic_id)
         except OSError as error:
             raise self.storage.error("cannot write the topic id", error) from error

@@ -19,8 +19,9 @@ import logging
 from enum import Enum, auto
 from typing import Final, Protocol
 
-from ...proto.errors import ErrorCode
+from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, Offset
+from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.partition_log import PartitionLog
 from .leader_replica import LeaderReplica
@@ -39,6 +40,7 @@ class CopyAnew(Enum):
 
     MISSED_REMOVALS = auto()  # its leader cannot continue its log
     UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
+    PRESUMED_ID = auto()  # unless its last batch is the leader's; see `log/presumed_id.py`
 
 
 class CompactionHost(Protocol):
@@ -140,11 +142,13 @@ class CoordinatedCompaction:
         data.removed_below = log.removal_marks.removed_below
         data.clean_below = log.clean_below
 
-    def answer_copy_anew(self, data: ReplicaPartitionData, broker_id: BrokerId) -> None:
-        """Tells a follower whether it may give up its log."""
+    def answer_copy_anew(self, data: ReplicaPartitionData, broker_id: BrokerId, end_offset: Offset) -> None:
+        """Tells a follower whether it may give up its log, which ends at this offset."""
         leader = self._partition.leader
         data.answers_copy_anew = True
         data.counts_as_in_sync = leader is None or broker_id in leader.state.isr.maximal
+        if (crc := _crc_before(self._partition.log, end_offset)) is not None:
+            data.previous_crc = crc
         data.has_damage = bool(self._partition.log.damage)
 
     def _laggards(self) -> list[BrokerId]:
@@ -220,11 +224,27 @@ class CoordinatedCompaction:
         if self.copies_anew is CopyAnew.UNFIT_REPAIR and (data.has_damage or not partition.log.damage):
             self.stop_copying_anew()  # a replica with a damaged range is better than none
             return AskAgain()
+        is_compared = self.copies_anew is CopyAnew.PRESUMED_ID and data.HasField("previous_crc")
+        if is_compared and data.previous_crc == _crc_before(partition.log, partition.log.log_end_offset):
+            self._confirm_presumed_log()
+            return AskAgain()
         if partition.electable:
             partition.leave_isr()
         if partition.electable or data.has_damage or data.counts_as_in_sync:
             return BackOff(ErrorCode.REPLICA_NOT_AVAILABLE, for_metadata=True)
         return StartOverAt(Offset(data.log_start_offset))
+
+    def settle_presumed_log(self, *, is_elected: bool) -> None:
+        """Call this when the partition has a leader. Only an election takes such a log into the ISR."""
+        if is_elected:
+            self._confirm_presumed_log()
+        else:
+            self.copy_anew(CopyAnew.PRESUMED_ID)
+
+    def _confirm_presumed_log(self) -> None:
+        self._partition.log.presumed_id.clear()
+        if self.copies_anew is CopyAnew.PRESUMED_ID:
+            self.stop_copying_anew()
 
     def copy_anew(self, reason: CopyAnew) -> None:
         """Begins the steps at the top of this file with the next position."""
@@ -232,13 +252,25 @@ class CoordinatedCompaction:
             partition, log = self._partition, self._partition.log
             self.copies_anew = reason
             logger.warning("copies_anew partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
-            partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, _OUTDATED)
+            message = _PRESUMED if reason is CopyAnew.PRESUMED_ID else _OUTDATED
+            partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, message)
 
     def stop_copying_anew(self) -> None:
         """The log is empty now, or is to be checked again."""
         if self.copies_anew is not None:
             self.copies_anew, self._checked_below = None, 0
             self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
+
+
+def _crc_before(log: PartitionLog, end_offset: Offset) -> int | None:
+    """The checksum of the batch that ends there; None if it is deleted or cannot be read."""
+    if not log.log_start_offset < end_offset <= log.log_end_offset:
+        return None
+    try:
+        batch = log.view(Offset(end_offset - 1), max_bytes=1, end_offset=end_offset)
+    except KafkaStorageError:
+        return None
+    return parse_header(batch).crc if batch else None
 
 
 _WAITS: Final = (
@@ -249,4 +281,8 @@ _WAITS: Final = (
 _OUTDATED: Final = (
     "Its log may have records whose tombstones or transaction markers its leader no longer has. It sets the log aside "
     "and copies it anew, as soon as it has left the in-sync replicas and its leader has no damage."
+)
+_PRESUMED: Final = (
+    "Nothing but the name of its folder shows that its log is this partition's. Unless its leader has the same last "
+    "batch, it sets the log aside and copies it anew, as soon as the leader has no damage."
 )

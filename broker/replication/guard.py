@@ -195,7 +195,7 @@ class ReplicaGuard:
             starts_over=not (replica.electable or log.is_whole_below(action.offset)),
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
-            was_disputed=self._is_disputed,
+            was_disputed=self._is_disputed or log.presumed_id.is_set,
             controllers_decide=self.controllers_decide,
             keeps_copy=data.answers_copy_anew and keeps_copy,
             set_aside=self._set_aside,

@@ -78,4 +78,5 @@ def describe_log(into: ReplicaLog, log: PartitionLog, high_watermark: Offset) ->
     into.log_end_offset = log.log_end_offset
     into.high_watermark = high_watermark
     into.missing_up_to = log.missing_up_to
+    into.presumed = log.presumed_id.is_set
     into.gaps_end_offset = min(log.cleaned_by, log.log_end_offset)

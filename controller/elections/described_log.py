@@ -27,6 +27,7 @@ class DescribedLog(NamedTuple):
     high_watermark: int
     gaps_end_offset: int = 0  # below it, compaction may have hidden where an epoch began
     missing_up_to: int = 0  # the high watermark that it had before it lost its end; 0: it knows of no loss
+    is_presumed: bool = False  # only its folder's name and its epochs say that it is this partition's
 
     @classmethod
     def from_message(cls, log: ReplicaLog) -> DescribedLog:
@@ -36,9 +37,8 @@ class DescribedLog(NamedTuple):
         newest = epochs[-1] if epochs else NONE_ID
         count = min(len(epochs), len(starts) if start == end else bisect_left(starts, end))
         committed = min(log.high_watermark, end)
-        return cls(
-            epochs[:count], starts[:count], newest, start, end, committed, log.gaps_end_offset, log.missing_up_to
-        )
+        doubts = (log.gaps_end_offset, log.missing_up_to, log.presumed)
+        return cls(epochs[:count], starts[:count], newest, start, end, committed, *doubts)
 
     @property
     def last_epoch(self) -> int:

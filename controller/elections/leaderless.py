@@ -179,7 +179,8 @@ class Leaderless:
 
     def _candidates(self) -> Logs:
         partition = self.partition
-        if not partition.empty_replicas and not partition.conflicting_replicas and not self.successors:
+        presumed = [each for each, log in self.logs.items() if log.is_presumed]
+        if not (partition.empty_replicas or partition.conflicting_replicas or self.successors or presumed):
             return self.logs
         ignored = {
             each for each in partition.empty_replicas if each in self.logs and not self.logs[each].log_end_offset
@@ -187,7 +188,17 @@ class Leaderless:
         if not partition.evidence.is_deposed:  # that conflict was decided, and stands
             ignored.update(partition.conflicting_replicas)
         ignored.update(each for each, log in self.logs.items() if self._gives_way(each, log))
+        if presumed:
+            known = self.logs.keys() - ignored - self.failed - set(presumed)
+            ignored.update(each for each in presumed if any(self._stands_in(other, each) for other in known))
         return {replica: log for replica, log in self.logs.items() if replica not in ignored}
+
+    def _stands_in(self, replica: BrokerId, presumed: BrokerId) -> bool:
+        """True if nothing committed is lost by electing this replica, and not a log that may be another partition's."""
+        partition, log = self.partition, self.logs[replica]
+        committed = max(max(each.high_watermark, each.missing_up_to) for each in self.logs.values())
+        is_whole = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
+        return (is_whole and not partition.evidence.is_unvouched) or log.contains(self.logs[presumed])
 
     def _gives_way(self, replica: BrokerId, log: DescribedLog) -> bool:
         """True if the leader was deposed in favour of a replica that has all the committed records of this log.

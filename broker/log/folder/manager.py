@@ -277,7 +277,7 @@ class LogManager:
         was_lost = epochs_fit and key.topic_id == placeholder_id(topic_partition.topic)
         if not was_lost and summarized != {topic_id} and not is_damaged_id(key.topic_id, topic_id):
             return
-        log.restore_topic_id(topic_id)
+        log.restore_topic_id(topic_id, is_presumed=was_lost)
         self.logs.add(self.logs.remove(key))
         self.checkpointer.files.outdate()
         if (short := self.short_logs.get(topic_partition)) is not None:

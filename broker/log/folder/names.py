@@ -12,6 +12,7 @@ from ....cluster.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicPartition
 from ..checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from ..offset_gaps import OFFSET_GAPS, OFFSET_GAPS_COPY
+from ..presumed_id import PRESUMED_ID
 from ..removal_marks import REMOVAL_MARKS
 from ..segments.segment import LOG_SUFFIX
 from .topic_ids import placeholder_id
@@ -33,6 +34,7 @@ _NAMED_FILES: Final = (
     OFFSET_GAPS_COPY,
     DAMAGE_FILE,
     REMOVAL_MARKS,
+    PRESUMED_ID,
 )
 _FILE_OF_A_LOG: Final = re.compile(rf"\d{{20}}\..+|({'|'.join(map(re.escape, _NAMED_FILES))})(\.tmp)?")
 

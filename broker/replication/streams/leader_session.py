@@ -432,7 +432,7 @@ class LeaderSession:
             data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
             return 0
         if position.copies_anew:
-            partition.compaction.answer_copy_anew(data, self.broker_id)
+            partition.compaction.answer_copy_anew(data, self.broker_id, position.fetch_offset)
             return 0
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)

@@ -136,10 +136,10 @@ _STORIES: Final = {
     ),
     "log_outdated": _Story(
         "bad",
-        "the log of {who} is too old",
-        "It has missed deletions that the other replicas no longer remember, so it could bring deleted keys back.",
+        "the log of {who} cannot be trusted",
+        "It could bring back what was deleted on the other replicas, or has lost the files that say whose it is.",
         "waiting",
-        "{who} copies the log again",
+        "{who} follows its leader again",
     ),
     "compaction_waits": _Story(
         "info",

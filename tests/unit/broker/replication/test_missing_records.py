@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.replication.missing_records import LOSS_SHOWN_MS
-from klamm.proto.identifiers import BrokerId
+from klamm.proto.identifiers import BrokerId, Offset
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.worlds.replicas import ReplicaWorld
+from unit.broker.replication.test_record_deletion import delete
 from unit.broker.replication.test_replica_manager import led, manager, partition, produce, replica, simulated, topic
 
 
@@ -154,5 +156,90 @@ def test_rule_40_segments_alone_are_compared_in_any_order_of_starts(order: tuple
             await asyncio.sleep(10)
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
         assert [(partition(cluster, n).log.log_end_offset, faults(cluster, n)) for n in (1, 2)] == [(2, [])] * 2
+
+    simulated(test)
+
+
+async def both_are_in_sync(cluster: ReplicaWorld) -> None:
+    await cluster.until(lambda: all((each := replica(cluster, n)) is not None and each.in_isr for n in (1, 2)))
+
+
+def keep_only_segments(cluster: ReplicaWorld, number: int) -> None:
+    disk = cluster.brokers[BrokerId(number)].disk
+    for path in disk.contents():
+        if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+            disk.overwrite(path, None)
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])
+def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(starts: tuple[int, ...], count: int) -> None:
+    """Only their folder's name says whose they are, and here it is wrong. They are shorter, as long, or longer."""
+
+    async def test(cluster: ReplicaWorld) -> None:
+        for name, batches in (("t", 2), ("other", count)):
+            await topic(cluster, name, replicas=(1, 2), **{"min.insync.replicas": "2"})
+            for _ in range(batches):
+                assert not (await produce(cluster, 1, name.encode(), name=name)).error
+        own, other = (partition(cluster, 1, name).log.segments.active.path for name in ("t", "other"))
+        disk = cluster.brokers[BrokerId(1)].disk
+        records = disk.contents()[own]
+        for number in sorted(set(starts)):
+            await cluster.brokers[BrokerId(number)].stop()
+        disk.overwrite(own, disk.contents()[other])
+        keep_only_segments(cluster, 1)
+        for number in starts:
+            if (broker := cluster.brokers[BrokerId(number)]).running:
+                await broker.stop()
+            await broker.start()
+        await both_are_in_sync(cluster)
+        assert [(partition(cluster, n).log.log_end_offset, faults(cluster, n)) for n in (1, 2)] == [(2, [])] * 2
+        assert disk.contents()[own] == records
+        assert not partition(cluster, 1).log.presumed_id.is_set
+        aside = [data for path, data in disk.contents().items() if "/t-0" in path and path != own]
+        assert sum(data.count(b"other") for data in aside) == count
+
+    simulated(test)
+
+
+def test_rule_40_segments_alone_do_not_bring_deleted_records_back() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1, 2))
+        for _ in range(3):
+            assert not (await produce(cluster, 1)).error
+        assert not (await delete(cluster, 2)).error
+        manager(cluster, 2).log_manager.checkpointer.write()
+        for number in (1, 2):
+            await cluster.brokers[BrokerId(number)].kill()
+        keep_only_segments(cluster, 1)
+        for number in (1, 2):
+            await cluster.brokers[BrokerId(number)].start()
+        await both_are_in_sync(cluster)
+        assert led(cluster, 2)
+        await cluster.until(lambda: [partition(cluster, number).log.log_start_offset for number in (1, 2)] == [2, 2])
+
+    simulated(test)
+
+
+def test_rule_40_segments_alone_repair_the_replica_that_they_give_way_to() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1, 2))
+        for value in (b"first", b"second", b"third"):
+            assert not (await produce(cluster, 1, value)).error
+        paths = {number: partition(cluster, number).log.segments.active.path for number in (1, 2)}
+        disks = {number: cluster.brokers[BrokerId(number)].disk for number in (1, 2)}
+        records = disks[2].contents()[paths[2]]
+        for number in (1, 2):
+            await cluster.brokers[BrokerId(number)].stop()
+        keep_only_segments(cluster, 1)
+        disks[2].overwrite(paths[2], records.replace(b"second", b"sec0nd"))
+        for number in (1, 2):
+            await cluster.brokers[BrokerId(number)].start()
+        await both_are_in_sync(cluster)
+        with pytest.raises(LogCorruptError):  # the leader did not know
+            partition(cluster, 2).log.view(Offset(1), max_bytes=1, end_offset=Offset(3))
+        await cluster.until(lambda: disks[2].contents()[paths[2]] == records)
+        assert disks[1].contents()[paths[1]] == records
+        assert not [path for path in disks[1].contents() if "-stray" in path]
 
     simulated(test)

@@ -1,0 +1,44 @@
+"""Marks a log that has got its topic id only because its folder's name and its leader epochs fit (rule 40).
+
+That happens if nothing but the `.log` files was put back. They may be another partition's, and the log start is lost.
+So such a log leads only if no other one can take its place, and as a follower it is copied anew unless its leader has
+the same last batch. An empty file keeps this over a restart, after which the topic id is in all the usual places.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from ...cluster.process.file_system import FileSystem, remove_if_present, write_file_atomically
+
+logger = logging.getLogger(__name__)
+
+PRESUMED_ID: Final = "presumed-topic-id"
+
+
+class PresumedId:
+    """One per log. Its methods block. :raises OSError: the disk failed."""
+
+    __slots__ = ("_directory", "_file_system", "is_set")
+
+    def __init__(self, file_system: FileSystem, directory: str) -> None:
+        self._file_system = file_system
+        self._directory = directory
+        self.is_set = file_system.status(f"{directory}/{PRESUMED_ID}") is not None
+
+    def set(self) -> None:
+        """Call this before the topic id is written. :raises OSError: the disk failed."""
+        write_file_atomically(self._file_system, f"{self._directory}/{PRESUMED_ID}", b"")
+        self._file_system.sync_folder(self._directory)
+        self.is_set = True
+
+    def clear(self) -> None:
+        """The log was emptied, elected or found to be its leader's. If the file stays, it is only compared again."""
+        if self.is_set:
+            self.is_set = False
+            try:
+                remove_if_present(self._file_system, f"{self._directory}/{PRESUMED_ID}")
+                self._file_system.sync_folder(self._directory)
+            except OSError as error:
+                logger.warning("presumed_id_not_removed folder=%s error=%s", self._directory, error)
