@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 
 from ...proto.testing.fault_rule import FaultRule
-from ..control.rule_check import check_rule
+from ..control.rule_check import check_broker, check_rule
 from ..terminal.output import client_errors, fail, say
 from ..testing.explorer.options import SEEDS_DEFAULT, Options, read_options
 from ..testing.explorer.report import finding_lines, headline, run_line, summary_lines
@@ -77,6 +77,8 @@ def check(
         kit = Kit(
             brokers=brokers, settings=_parsed(parse_settings, settings, "--setting", "num.partitions=3"), spare=False
         )
+        for rule in trial:
+            check_broker(rule.selector.broker, kit.cluster.layout)
     except ValueError as error:
         fail(str(error), code=2)
     if any(rule.action.kind == "kill" for rule in trial) and not programs:

@@ -82,6 +82,12 @@ def test_check_prints_the_cause_as_a_command(tmp_path: Path) -> None:
     assert result.returncode == 3
 
 
+def test_check_refuses_a_fault_at_a_broker_that_it_lacks(tmp_path: Path) -> None:
+    klamm = Path(sys.executable).with_name("klamm")
+    result = run(klamm, "check", "--brokers", "1", "--fault", "Produce --broker 2 --hold", "--", "true", cwd=tmp_path)
+    assert (result.returncode, result.stderr) == (2, "klamm: there is no broker 2; the brokers are 1\n")
+
+
 def test_a_crash_loop_ends_a_wait(klamm: Kit) -> None:
     program = klamm.run(["sh", "-c", 'echo "no luck at $KAFKA_BOOTSTRAP_SERVERS"; exit 1'])
     with pytest.raises(ProgramError, match=f"(?s)crash loop.*no luck at {klamm.bootstrap_servers}"):
