@@ -246,6 +246,15 @@ def test_pages_fit_into_narrow_windows_and_dark_ones(page: Page, address: str, n
     assert brightness(ink) > 200 > 50 > brightness(paper)
 
 
+def test_a_long_client_id_leaves_the_warnings_in_view(page: Page, cluster: StandingCluster) -> None:
+    name, servers = "_".join(["billing"] * 20), cluster.layout.bootstrap_servers
+    with Producer(bootstrap_servers=servers, client_id=name, acks=1, enable_idempotence=False) as producer:
+        producer.send("readings", b"21 degrees")
+    page.get_by_role("link", name="Clients").click()
+    expect(page.get_by_role("cell", name="weak_acks")).to_be_visible()
+    expect(page.get_by_role("columnheader", name="Seen")).to_be_in_viewport(ratio=0.9)
+
+
 def brightness(color: str) -> float:
     """From 0 to 255, of a color such as rgb(20, 25, 28)."""
     return sum(map(int, re.findall(r"\d+", color)[:3])) / 3
