@@ -6,7 +6,8 @@ from them in one character, or if both agree and the file is that of another top
 written on purpose, or came with another log's folder.
 
 A log without any witness is loaded under a placeholder. Its leader epochs decide once the metadata are known
-(`replication/namesakes.py`).
+(`replication/namesakes.py`). The checkpoint knows only the folder's name, so if nothing in the folder confirms it, the
+id is merely presumed (`presumed_id.py`).
 """
 
 from __future__ import annotations
@@ -23,8 +24,9 @@ from ....proto.identifiers import TopicId, TopicPartition
 from ..checked_file import differs_slightly
 from ..checkpoints import PARTITION_METADATA, encode_uuid, read_topic_id, restore_topic_id
 from ..errors import CorruptFileError
+from ..presumed_id import PresumedId
 from ..rebuilt_files import RebuiltFiles
-from ..segments.segment import SUMMARY_SUFFIX
+from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX
 from ..segments.segment_summary import read_summary
 from .checked_checkpoint import LogFacts
 
@@ -61,6 +63,8 @@ def settle_topic_id(
     if written is not None and not is_misplaced and not is_damaged_id(written, right):
         return written
     try:
+        if witnesses[0] is None and _has_only_segments(file_system, directory):
+            PresumedId(file_system, directory).set()
         restore_topic_id(file_system, directory, right)
     except OSError as error:  # the scrub or the next start writes it
         if not is_out_of_space(error):
@@ -79,6 +83,12 @@ def is_damaged_id(written: TopicId, right: TopicId) -> bool:
     """True if `written` can only be `right` with one character changed."""
     is_random = right.int.bit_count() >= _RANDOM_BITS_MIN
     return is_random and differs_slightly(encode_uuid(written).encode(), encode_uuid(right).encode())
+
+
+def _has_only_segments(file_system: FileSystem, directory: str) -> bool:
+    names = file_system.list_folder(directory)
+    segments = (file_system.status(f"{directory}/{name}") for name in names if name.endswith(LOG_SUFFIX))
+    return PARTITION_METADATA not in names and any(status is not None and status.size for status in segments)
 
 
 def _summarized(file_system: FileSystem, directory: str, topic: str) -> TopicId | None:

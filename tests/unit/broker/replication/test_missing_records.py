@@ -164,16 +164,19 @@ async def both_are_in_sync(cluster: ReplicaWorld) -> None:
     await cluster.until(lambda: all((each := replica(cluster, n)) is not None and each.in_isr for n in (1, 2)))
 
 
-def keep_only_segments(cluster: ReplicaWorld, number: int) -> None:
+def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") -> None:
     disk = cluster.brokers[BrokerId(number)].disk
     for path in disk.contents():
-        if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+        if within in path and path.endswith(("checkpoint", "partition.metadata", ".summary")):
             disk.overwrite(path, None)
 
 
+@pytest.mark.parametrize("within", ["/", "/t-0/"])  # the checkpoints of the data folder are lost too, or not
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])
-def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(starts: tuple[int, ...], count: int) -> None:
+def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(
+    starts: tuple[int, ...], count: int, within: str
+) -> None:
     """Only their folder's name says whose they are, and here it is wrong. They are shorter, as long, or longer."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -187,12 +190,13 @@ def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(start
         for number in sorted(set(starts)):
             await cluster.brokers[BrokerId(number)].stop()
         disk.overwrite(own, disk.contents()[other])
-        keep_only_segments(cluster, 1)
+        keep_only_segments(cluster, 1, within)
         for number in starts:
             if (broker := cluster.brokers[BrokerId(number)]).running:
                 await broker.stop()
             await broker.start()
         await both_are_in_sync(cluster)
+        await cluster.until(lambda: partition(cluster, 1).high_watermark == 2)
         assert [(partition(cluster, n).log.log_end_offset, faults(cluster, n)) for n in (1, 2)] == [(2, [])] * 2
         assert disk.contents()[own] == records
         assert not partition(cluster, 1).log.presumed_id.is_set
