@@ -20,6 +20,7 @@ from dataclasses import replace
 from typing import Final
 
 from ...cluster.process.file_system import sync_file, write_all
+from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...proto.transport.shielding import to_the_end
@@ -99,6 +100,19 @@ class LogRepair:
             return await self._copy(segment, Patch(segment.size, segment.size, b""), now_ms)
         except (OSError, CorruptFileError) as error:
             raise log.storage.error(f"{segment.path} cannot be written again", error) from error
+
+    async def restore_open_files(self, now_ms: int) -> None:
+        """Call this before the log is closed: a file that was deleted while it is open may be the only copy. A failure
+        is only logged, because the next start notices what is missing.
+        """
+        log = self._log
+        for segment in tuple(log.segments):
+            try:
+                if segment.has_lost_name():
+                    log.damage.file_differs(segment)
+                    await self.restore_file(segment, now_ms)
+            except (OSError, KafkaStorageError) as error:
+                logger.error("repair_failed partition=%s error=%s", log.topic_partition, error)
 
     def lower_start(self, offset: Offset, now_ms: int) -> None:
         """Lets a log start at an earlier offset, because it has lost its first records and not deleted them (rule 36).

@@ -12,6 +12,7 @@ Between the first steps the broker also checks its ports. The logs are read, and
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -24,6 +25,8 @@ from ..errors import LogDirectoryError
 from .checked_checkpoint import CHECKED_CHECKPOINT
 from .meta_properties import MetaProperties, read_copy, read_meta_properties, write_meta_properties
 from .run_marker import RUN_MARKER
+
+logger = logging.getLogger(__name__)
 
 _OWN_FILES: Final = (RUN_MARKER, CHECKED_CHECKPOINT)
 """Only a broker of Klamm writes these."""
@@ -118,6 +121,20 @@ class FolderClaim:
                 if not is_out_of_space(error):
                     raise
             self._to_restore = None
+
+    def restore(self) -> None:
+        """Writes `meta.properties` again if it was deleted, or the next start may take the folder for another disk.
+        Without the lock file it may be one, such as an empty mount point. Blocks. A failure is only logged.
+        """
+        file_system, path = self._file_system, f"{self.folder}/{META_PROPERTIES}"
+        if self._lock is None or self._on_disk is None:
+            return
+        try:
+            if file_system.status(path) is None and file_system.is_same_file(self._lock, f"{self.folder}/{LOCK}"):
+                write_meta_properties(file_system, self.folder, self._on_disk.encode().encode())
+                logger.warning("meta_properties_restored path=%s", path)
+        except OSError as error:
+            logger.error("meta_properties_not_restored path=%s error=%s", path, error)
 
     def release(self) -> None:
         """Unlocks the folder. May be called twice."""

@@ -57,11 +57,13 @@ class LogHousekeeping:
         file_system: FileSystem,
         retry_deletions: Callable[[], None],
         disk: DiskGauge,
+        restore_claim: Callable[[], None],
     ) -> None:
         self._logs = logs
         self._checkpointer = checkpointer
         self._retry_deletions = retry_deletions
         self._disk = disk
+        self._restore_claim = restore_claim
         self._config = config
         self._clock = clock
         self._file_system = file_system
@@ -286,6 +288,7 @@ class LogHousekeeping:
         await self._write_checkpoints()
 
     async def _verify_checkpoints(self) -> None:
+        self._restore_claim()
         await asyncio.to_thread(self._checkpointer.files.verify)
 
     def _sync_epochs(self, logs: list[PartitionLog]) -> None:

@@ -32,6 +32,7 @@ from ..compaction.log_cleaner import LogCleaner
 from ..disk_gauge import DiskGauge
 from ..errors import DiskFullError, LogDirectoryError
 from ..log_config import UNKNOWN_CONFIG, LogConfig
+from ..log_repair import LogRepair
 from ..log_table import HighWatermarkOf, LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
@@ -101,7 +102,14 @@ class LogManager:
         self.disk = DiskWatch(DiskGauge(config.reserved_bytes), file_system, folder, clock)
         self.set_aside_folders = SetAsideFolders(file_system, folder, clock, self.disk, config.set_aside_bytes_max)
         self._housekeeping = LogHousekeeping(
-            self.logs, self.checkpointer, config, clock, file_system, self._delete_undeleted, self.disk.gauge
+            self.logs,
+            self.checkpointer,
+            config,
+            clock,
+            file_system,
+            self._delete_undeleted,
+            self.disk.gauge,
+            claim.restore,
         )
         self.cleaner = LogCleaner(self.logs, config.cleaner, clock, file_system, self._housekeeping.remove_later)
         self.scrubber = LogScrubber(self.logs, config, clock, file_system, folder)
@@ -535,6 +543,8 @@ class LogManager:
         await self.cleaner.stop()
         await self._housekeeping.stop()
         try:
+            for log in tuple(self.logs.values()) if clean else ():
+                await LogRepair(log).restore_open_files(self._clock.wall_ms())
             return clean and await asyncio.to_thread(self._close_all, broker_epoch)
         finally:
             for log in self.logs.values():
@@ -554,6 +564,7 @@ class LogManager:
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-close") as executor:
             all_closed = all(list(executor.map(close, self.logs.values())))
+        self._claim.restore()
         if not all_closed:
             self.run_marker.vouch_for_nothing()
         try:

@@ -254,6 +254,16 @@ def test_damaged_meta_properties_without_a_copy_stop_the_node(place: Place) -> N
             opened(place)
 
 
+@pytest.mark.parametrize("is_same_disk", [True, False])
+def test_meta_properties_that_are_deleted_under_a_running_broker_come_back(place: Place, is_same_disk: bool) -> None:
+    disk, _ = place
+    manager = opened(place)
+    for name in ("meta.properties", "meta.properties.copy", *(() if is_same_disk else (".lock",))):
+        del disk.files[f"/data/{name}"]
+    stop(manager)
+    assert (opened(place).log_dir_id == manager.log_dir_id) == is_same_disk
+
+
 def test_a_folder_that_cannot_be_made_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(LogDirectoryError, match="cannot use the log directory"):

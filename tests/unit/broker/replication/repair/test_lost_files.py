@@ -127,6 +127,17 @@ def test_rule_40_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
     simulated(test)
 
 
+@pytest.mark.parametrize("path", [FIRST, FOLDER])
+def test_rule_40_a_stop_writes_deleted_segments_again_while_they_are_open(path: str) -> None:
+    async def test(replicas: Replicas) -> None:
+        records = records_of(replicas, 2)
+        lose(replicas, path, is_open=True)
+        await replicas.world.brokers[BrokerId(2)].stop()
+        assert records_of(replicas, 2) == records
+
+    simulated(test)
+
+
 async def create_again(replicas: Replicas) -> None:
     replicas.world.delete_topic("t")
     replicas.world.create_topic("t", [[1, 2, 3]], retention_ms="-1")
