@@ -238,6 +238,15 @@ CLIENT_CASES: Final = (
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
+        name="wake-stalled-producer",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/add_offsets_to_txn.py",
+        what="If it may be waiting for a former group coordinator, its connection is closed; it then asks again.",
+        test="test_librdkafka_is_disconnected_if_it_is_silent_in_a_transaction_after_a_coordinator_has_left",
+        evidence=Evidence.RESPONSE,
+    ),
+    ClientCase(
         name="crashed-broker-listed",
         library="librdkafka",
         versions="2.16",

@@ -125,6 +125,7 @@ class Connection(asyncio.BufferedProtocol):
         except LoginError as error:
             refusal = refusal or str(error)
         self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0], address[1])
+        self._broker.stalled_producers.opened(self.connection_id, self)
         if not refusal:
             self._throttle_new(self._limits.pause_for_new(self._listener.name))
         if self._listener.sasl is not None:
@@ -176,6 +177,7 @@ class Connection(asyncio.BufferedProtocol):
         self._running.clear()
         self._note_unsent(0)
         self._limits.closed(self)
+        self._broker.stalled_producers.closed(self.connection_id)
         if login is not None:
             login.closed()
 

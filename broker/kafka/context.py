@@ -30,6 +30,7 @@ from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
 from .new_topics import NewTopics
 from .outbox import UnsentResponses
+from .stalled_producers import StalledProducers
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -68,6 +69,7 @@ class BrokerContext:
     client_warnings: ClientWarnings = field(default_factory=lambda: ClientWarnings(SystemClock()))
     fetch_sessions: FetchSessions = field(default_factory=lambda: fetch_sessions(1000))
     unsent_responses: UnsentResponses = field(default_factory=UnsentResponses)
+    stalled_producers: StalledProducers = field(default_factory=StalledProducers)
     topic_descriptions: TopicDescriptions = field(default_factory=TopicDescriptions)
     login_counts: LoginCounts = field(default_factory=LoginCounts)
     request_times: defaultdict[str, Histogram] = field(default_factory=lambda: defaultdict(Histogram))  # by API

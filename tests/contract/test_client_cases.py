@@ -31,8 +31,9 @@ from harness.metadata_cluster import cluster_of
 from harness.record_batches import record_batch
 from harness.strange_batches import batch, record
 from kafka import KafkaAdminClient, KafkaConsumer
+from klamm.broker.coordination.keys import partition_of
 from klamm.broker.groups.group_request import GroupState, OffsetFetchRequest, OffsetFetchResult
-from klamm.broker.kafka import connection
+from klamm.broker.kafka import connection, stalled_producers
 from klamm.broker.kafka.sasl_login import SaslLogin
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.replication.refused_batches import GIVEN_UP_AFTER_MS
@@ -216,6 +217,39 @@ def test_librdkafka_is_never_sent_to_a_coordinator_that_has_crashed(
         found = set(coordinators())
         await asyncio.to_thread(consumer.close)
         assert found == {"1"}
+
+    run(tmp_path, scenario)
+
+
+def test_librdkafka_is_disconnected_if_it_is_silent_in_a_transaction_after_a_coordinator_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The broker cannot tell this producer from one that waits for the old coordinator. Its transaction goes on."""
+    monkeypatch.setattr(stalled_producers, "SILENCE_SECONDS", 0.01)
+    caplog.set_level(logging.INFO)
+
+    async def scenario(stage: Stage) -> None:
+        await stage.broker.create_topic("t")
+        replicas = [[1] if number == partition_of("g", 2) else [2] for number in range(2)]
+        await stage.broker.create_topic(OFFSETS, *replicas, cleanup_policy="compact")
+        await stage.create_state_topic("__transaction_state")
+        producer = Producer(stage.librdkafka(transactional_id="copier", reconnect_backoff_ms=10, retry_backoff_ms=10))
+        consumer = Consumer(stage.librdkafka(group_id="g"))
+        group = await asyncio.to_thread(consumer.consumer_group_metadata)
+        await asyncio.to_thread(consumer.close)
+
+        async def send(offset: int) -> None:
+            offsets = [TopicPartition("t", 0, offset)]
+            await asyncio.to_thread(producer.send_offsets_to_transaction, offsets, group, TIMEOUT_SECONDS)
+
+        await asyncio.to_thread(producer.init_transactions, TIMEOUT_SECONDS)
+        await asyncio.to_thread(producer.begin_transaction)
+        await send(1)
+        stage.cluster.fence(CRASHED)
+        await stage.broker.replay()
+        await send(2)
+        await soon(lambda: "former group coordinator" in caplog.text)
+        await asyncio.to_thread(producer.commit_transaction, TIMEOUT_SECONDS)
 
     run(tmp_path, scenario)
 

@@ -18,6 +18,7 @@ LIBRARIES = re.compile(r"librdkafka|kafka-python|aiokafka|franz-go|sarama|kafkaj
 ONLY_EXPLAIN = {
     INDEX,
     "broker/kafka/route.py",
+    "broker/kafka/stalled_producers.py",
     "broker/log/errors.py",
     "broker/replication/batches/batch_preparation.py",
     "broker/replication/refused_batches.py",

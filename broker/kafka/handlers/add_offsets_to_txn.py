@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ....proto.identifiers import ProducerEpoch, ProducerId
 from ...groups.offsets_topic import OFFSETS_TOPIC
+from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from .shared.transaction_errors import known_error
@@ -33,6 +34,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
         request.group_id,
         context.connection,
     )
+    # client case: wake-stalled-producer
+    if not error and context.library is ClientLibrary.LIBRDKAFKA:
+        broker.stalled_producers.added_offsets(context.connection_id, request.transactional_id, broker.image)
     return context.schema.AddOffsetsToTxnResponse(
         throttle_time=NO_THROTTLE, error_code=known_error(error, context, _FENCED_VERSION)
     )

@@ -30,6 +30,7 @@ _EPOCH_BUMP_VERSION: Final = 5
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds when the decision is replicated; the partitions learn of it afterwards."""
     version = context.api_version
+    context.broker.stalled_producers.went_on(context.connection_id)
     if request.committed:
         context.begun.transactional_id = None
     result = await context.transactions.end(

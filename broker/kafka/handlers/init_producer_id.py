@@ -32,6 +32,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
     elif request.transactional_id is None:
         result = await _without_transactions(context)
     else:
+        if producer_id == NONE_ID:
+            context.broker.stalled_producers.started(context.connection_id)
         result = await context.transactions.init_producer_id(
             InitProducerIdRequest(
                 transactional_id=request.transactional_id,
