@@ -87,6 +87,7 @@ class LogRepair:
                 return False
             if segment is log.segments.active and log.log_end_offset == segment.base_offset:
                 segment.close_file()
+                self._set_other_file_aside(segment)
                 segment.create()
                 log.damage.differing.remove(segment)
                 return True
@@ -94,6 +95,7 @@ class LogRepair:
                 log.damage.differing.remove(segment)
                 log.damage.examine(segment.base_offset, segment.size)
                 if not segment.size:
+                    self._set_other_file_aside(segment)
                     segment.create()
                 return True
             self._roll_past(segment, now_ms)
@@ -108,7 +110,9 @@ class LogRepair:
         log = self._log
         for segment in tuple(log.segments):
             try:
-                if segment.has_lost_name():
+                if not segment.has_lost_name():
+                    continue
+                if not await asyncio.to_thread(log.lost_files.is_put_back, segment, gaps=log.offset_gaps.allowed):
                     log.damage.file_differs(segment)
                     await self.restore_file(segment, now_ms)
             except (OSError, KafkaStorageError) as error:
@@ -148,6 +152,12 @@ class LogRepair:
         self._log.lost_files.restore_folder()
         self._old_segments.settle()
         return True
+
+    def _set_other_file_aside(self, segment: Segment) -> None:
+        """The file that has taken the segment's name may be the only copy of something else."""
+        storage = self._log.storage
+        if (status := storage.file_system.status(segment.path)) is not None and status.size:
+            set_file_aside(storage, segment, self._log.topic_id, 0)
 
     def _roll_past(self, segment: Segment, now_ms: int) -> None:
         if segment is self._log.segments.active:
@@ -315,8 +325,8 @@ class LogRepair:
 
     async def _switch(self, old: Segment, new: Segment, ranges: list[DamagedRange]) -> None:
         log, file_system = self._log, self._log.storage.file_system
-        if old.has_lost_name() and (status := file_system.status(old.path)) is not None and status.size:
-            set_file_aside(log.storage, old, log.topic_id, 0)  # it may be the only copy of something else
+        if old.has_lost_name():
+            self._set_other_file_aside(old)
         # The system frees a file when its last descriptor is closed, which can take longer than the loop may wait.
         last = None if file_system.status(old.path) is None else file_system.open(old.path, read_only=True)
         try:

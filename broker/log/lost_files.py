@@ -10,10 +10,13 @@ import logging
 from collections.abc import Callable
 
 from ...proto.identifiers import Offset, TopicId
+from ...proto.records.batch import HEADER_SIZE
 from .checkpoints import restore_topic_id
 from .damage import LogDamage
 from .log_storage import LogStorage
+from .segments.segment import Segment
 from .segments.segment_list import SegmentList
+from .segments.segment_scan import SegmentScan, WholeBatch
 
 logger = logging.getLogger(__name__)
 
@@ -59,6 +62,29 @@ class LostFiles:
         storage.note_rebuilt(f"{storage.directory} is missing", "memory")
         self.check()
         return True
+
+    def is_put_back(self, segment: Segment, *, gaps: bool) -> bool:
+        """True if the open file of this segment is damaged, and a whole copy has taken its name. `gaps`: the log was
+        compacted. Reads the copy; while nothing changes the log, it may be called in a thread.
+
+        :raises OSError: the disk failed.
+        """
+        file_system = self._storage.file_system
+        if not segment.damage or (status := file_system.status(segment.path)) is None:
+            return False
+        descriptor = file_system.open(segment.path, read_only=True)
+        try:
+            scan = SegmentScan(
+                lambda position, size: file_system.pread(descriptor, size, position),
+                status.size,
+                base_offset=segment.base_offset,
+                end_offset=self._damage.end_of(segment),
+                gaps=gaps,
+            )
+            begins_alike = not segment.first_batch or scan.read(0, HEADER_SIZE) == segment.first_batch
+            return begins_alike and all(isinstance(each, WholeBatch) for each in scan.run())
+        finally:
+            file_system.close(descriptor)
 
     def notice(self) -> None:
         """Call this when a file was not found. A failure is only logged, because the scrub looks again."""

@@ -20,9 +20,10 @@ from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.repair_piece import PeerLog, checked_piece, epochs_with
 from klamm.broker.log.scrub import scrub_log
+from klamm.cluster.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.records.batch import filler
+from klamm.proto.records.batch import filler, parse_header
 
 CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
 COUNT = 40
@@ -211,6 +212,43 @@ def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is
     assert not log.damage and read_topic_id(disk, DIRECTORY) == log.topic_id
     log.close()
     assert content(_reopened(disk)) == content(peer)
+
+
+def _set_aside(disk: FakeFileSystem) -> list[bytes]:
+    return [data for path, data in disk.contents().items() if "-stray/" in path and path.endswith(".log")]
+
+
+@pytest.mark.parametrize("number", [1, -1], ids=["middle", "active"])
+@pytest.mark.parametrize("copy", ["whole", "short", "foreign"])
+def test_rule_40_a_stop_keeps_only_a_whole_copy_that_was_put_over_a_damaged_segment(number: int, copy: str) -> None:
+    disk, log = _filled()
+    whole, path = content(log), _path(log, number)
+    data = disk.contents()[path]
+    HARMS["bit"](disk, path)
+    assert _scrub(log)
+    damaged = disk.contents()[path]
+    other = {"whole": data, "short": data[: parse_header(data).size_bytes], "foreign": disk.contents()[_path(log, 0)]}
+    write_file_atomically(disk, path, other[copy])
+    run_in_line(LogRepair(log).restore_open_files(NOW_MS))
+    log.close()
+    if copy == "whole":
+        assert content(_reopened(disk)) == whole and not _set_aside(disk)
+    else:
+        assert (disk.contents()[path], _set_aside(disk)) == (damaged, [other[copy]])
+
+
+@pytest.mark.parametrize("is_open", [True, False])
+def test_rule_40_a_file_that_is_moved_over_an_empty_segment_is_set_aside(is_open: bool) -> None:
+    disk, log = _filled()
+    log.roll(NOW_MS)
+    segment, data = log.segments.active, disk.contents()[_path(log, 0)]
+    segment.descriptor()
+    if not is_open:
+        segment.close_file()
+    write_file_atomically(disk, segment.path, data)
+    log.lost_files.check()
+    assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS)) and not log.damage
+    assert (disk.contents()[segment.path], _set_aside(disk)) == (b"", [data])
 
 
 def test_a_repair_does_not_make_a_data_folder_that_is_gone() -> None:
