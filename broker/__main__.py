@@ -14,7 +14,7 @@ if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
 from ..cluster.process.allocator import keep_freed_memory
-from ..cluster.process.log_format import report_logs_loaded, report_waiting
+from ..cluster.process.log_format import report_logs_loaded, report_to_starter, report_waiting
 from ..cluster.process.long_lived import LongLivedReplicas
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
@@ -52,7 +52,7 @@ def load_for_testing(load: Callable[[Path], Config], path: Path) -> Config:
 
 
 def _run_worker(given: argparse.Namespace) -> int:
-    from .workers.orders import Orders
+    from .workers.orders import CAUGHT_UP, Orders
 
     orders = Orders(sys.stdin.fileno())
     return run_process(
@@ -63,6 +63,7 @@ def _run_worker(given: argparse.Namespace) -> int:
             run,
             log_dir_lost=given.log_dir_lost,
             testing=given.testing,
+            on_ready=partial(report_to_starter, CAUGHT_UP),
             may_register=orders.wait_until_allowed_to_register,
         ),
     )

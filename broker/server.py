@@ -334,6 +334,8 @@ class BrokerServer:
                     return f"{behind} replicas have yet to catch up with their leaders"
                 if damaged := self._replica_manager.partitions.problems.count_under_repair(image):
                     return f"{damaged} damaged replicas are being repaired from other brokers"
+                if workers := self._workers.behind:
+                    return f"the worker {min(workers)} has yet to catch up or to repair damage; see `klamm status`"
             self._has_caught_up = True
         return None
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from ...cluster.image import MetadataImage
+from ...proto.identifiers import BrokerId
 
 
 class NoWorkers:
     """Nothing here does anything or waits."""
 
     are_serving: Final = True
+    behind: Final[frozenset[BrokerId]] = frozenset()
     failure: Final = None
 
     def start(self) -> None: ...

@@ -20,6 +20,8 @@ from concurrent.futures import Future
 from typing import Final, NoReturn
 
 MAY_REGISTER: Final = b"\n"
+CAUGHT_UP: Final = "CAUGHT_UP"
+"""The line that a worker prints when it is ready for the first time. Only it knows if its replicas are damaged."""
 
 
 def settings_line(properties: Mapping[str, str]) -> bytes:

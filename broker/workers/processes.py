@@ -25,7 +25,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
 from ...proto.identifiers import BrokerId
 from .errors import WorkerError
-from .orders import MAY_REGISTER, settings_line
+from .orders import CAUGHT_UP, MAY_REGISTER, settings_line
 
 logger = logging.getLogger(__name__)
 
@@ -54,6 +54,8 @@ class Workers:
         self._starting = set(worker_ids)
         self._changed = asyncio.Event()
         self._is_stopping = False
+        self.behind = set(worker_ids)
+        """Those that have not been ready since their start, as when they repair damage."""
         self.failure: WorkerError | None = None
         """Of the first worker that did not end in order, or ended before it was told to."""
 
@@ -130,6 +132,8 @@ class Workers:
             for line in lines:
                 if line.startswith(_READY):
                     loop.call_soon_threadsafe(self._serves, worker_id, line.removeprefix(_READY).decode().strip())
+                elif line.strip() == CAUGHT_UP.encode():
+                    loop.call_soon_threadsafe(self.behind.discard, worker_id)
         loop.call_soon_threadsafe(self._ended, worker_id, process.wait())
 
     def _serves(self, worker_id: BrokerId, description: str) -> None:

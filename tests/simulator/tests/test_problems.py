@@ -176,7 +176,7 @@ def test_a_backup_names_the_records_that_nobody_can_read_and_copies_the_other_pa
     simulate(5, main)
 
 
-def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired() -> None:
+def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
     """A rolling restart would go on to the broker that has the whole copy."""
 
     async def main(world: ClusterWorld) -> None:
@@ -194,6 +194,9 @@ def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired() -> None:
         problems_of(world, 2).report("orders", 0, ProblemKind.DAMAGED, "It is being repaired.")
         assert server.not_ready() == "1 damaged replicas are being repaired from other brokers"
         problems_of(world, 2).clear("orders", 0, ProblemKind.DAMAGED)
+        with monkeypatch.context() as patch:
+            patch.setattr(type(server._workers), "behind", {1002})
+            assert "the worker 1002 has yet to catch up or to repair damage" in (server.not_ready() or "")
         assert server.not_ready() is None
 
     simulate(6, main)

@@ -1,0 +1,33 @@
+"""What a broker learns from the output of its workers."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from typing import Any
+
+import pytest
+from klamm.broker.workers.orders import CAUGHT_UP
+from klamm.broker.workers.processes import Workers
+from klamm.proto.identifiers import BrokerId
+
+WORKER = BrokerId(1001)
+
+
+@pytest.mark.parametrize(("lines", "behind"), [(["READY node"], {WORKER}), (["READY node", CAUGHT_UP], set())])
+def test_a_worker_that_serves_is_behind_until_it_says_otherwise(
+    lines: list[str], behind: set[BrokerId], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    popen = subprocess.Popen
+
+    def print_lines(_: object, **options: Any) -> subprocess.Popen[bytes]:
+        return popen(["printf", "%s\\n", *lines], **options)
+
+    async def main() -> None:
+        workers = Workers([WORKER], {}, lambda: None)
+        workers.start()
+        await workers.wait_until_ended()
+        assert workers.are_serving and workers.behind == behind
+
+    monkeypatch.setattr(subprocess, "Popen", print_lines)
+    asyncio.run(main())
