@@ -150,6 +150,7 @@ class LogRepair:
         if self._log.closed or self._log.failure is not None:
             return False
         self._log.lost_files.restore_folder()
+        self._log.small_files.check_compaction_files()  # they may have been deleted with the segments
         self._old_segments.settle()
         return True
 

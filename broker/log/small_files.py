@@ -167,6 +167,14 @@ class SmallFiles:
         except CorruptFileError as error:
             restore_topic_id(storage.file_system, storage.directory, self._topic_id)
             storage.note_rebuilt(error, "memory")
+        self.check_compaction_files()
+
+    def check_compaction_files(self) -> None:
+        """Writes the files about compaction again if they are damaged or missing. Without them, the next start takes
+        the gaps for damage. Reads nothing if the log was never compacted.
+
+        :raises OSError: the disk failed.
+        """
         for damage in (self._gaps.verify(), self._removal_marks.verify()):
             if damage is not None:
-                storage.note_rebuilt(damage, "memory")
+                self._storage.note_rebuilt(damage, "memory")

@@ -214,6 +214,30 @@ def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is
     assert content(_reopened(disk)) == content(peer)
 
 
+@pytest.mark.parametrize("is_open", [True, False], ids=["from the open files", "from a peer"])
+@pytest.mark.parametrize("lost", ["folder", "files"])
+def test_rule_40_a_compacted_log_that_is_written_again_still_knows_of_its_gaps(lost: str, is_open: bool) -> None:
+    own, peer = CleanedDisk(), CleanedDisk()
+    for each in (own, peer):
+        for number in range(60):
+            append_keyed(each.log, (b"key %d" % (number if number % 3 else 0), b"%d" % number))
+        assert each.clean()
+    disk, log = own.disk, own.log
+    for segment in log.segments:
+        segment.close_file()
+        if is_open:
+            segment.descriptor()
+    disk.lose_folder(log.directory)
+    if lost == "files":
+        disk.make_folder(log.directory)
+    log.lost_files.check()
+    run_in_line(LogRepair(log).restore_open_files(NOW_MS))
+    _repair(log, peer.log)
+    again = own.restarted(clean=True).log
+    assert not _scrub(again) and table(again) == table(peer.log)
+    assert again.cleaned_by == log.cleaned_by and not again.removal_marks.is_guessed
+
+
 def _set_aside(disk: FakeFileSystem) -> list[bytes]:
     return [data for path, data in disk.contents().items() if "-stray/" in path and path.endswith(".log")]
 
