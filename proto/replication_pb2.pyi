@@ -223,7 +223,7 @@ class ReplicaPartitionData(_message.Message):
     has_damage: _builtins.bool
     """the leader's log has damaged ranges"""
     previous_crc: _builtins.int
-    """of the leader's batch before fetch_offset, if it can read one"""
+    """of the leader's last data batch before fetch_offset, if it can read one"""
     @_builtins.property
     def diverging_epoch(self) -> Global___EpochEndOffset:
         """set: truncate to the point this names and ask again (KIP-595 form of KIP-320)"""

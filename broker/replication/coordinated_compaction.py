@@ -33,6 +33,8 @@ logger = logging.getLogger(__name__)
 
 _COMPACTIONS_MAX: Final = 3
 """A replica in sync is reported if it has not moved while the leader has compacted this often."""
+_BATCHES_BACK_MAX: Final = 20
+"""A presumed log that ends with so many markers and empty batches is copied anew without a comparison."""
 
 
 class CopyAnew(Enum):
@@ -263,14 +265,24 @@ class CoordinatedCompaction:
 
 
 def _crc_before(log: PartitionLog, end_offset: Offset) -> int | None:
-    """The checksum of the batch that ends there; None if it is deleted or cannot be read."""
-    if not log.log_start_offset < end_offset <= log.log_end_offset:
-        return None
-    try:
-        batch = log.view(Offset(end_offset - 1), max_bytes=1, end_offset=end_offset)
-    except KafkaStorageError:
-        return None
-    return parse_header(batch).crc if batch else None
+    """The checksum of the last batch with data below this offset; None if it is deleted or cannot be read.
+
+    A marker would prove nothing: a transaction writes the same one to all of its partitions.
+    """
+    for _ in range(_BATCHES_BACK_MAX):
+        if not log.log_start_offset < end_offset <= log.log_end_offset:
+            return None
+        try:
+            batch = log.view(Offset(end_offset - 1), max_bytes=1, end_offset=end_offset)
+        except KafkaStorageError:
+            return None
+        if not batch:
+            return None
+        header = parse_header(batch)
+        if header.record_count and not header.is_control:
+            return header.crc
+        end_offset = Offset(header.base_offset)
+    return None
 
 
 _WAITS: Final = (

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from harness.record_batches import record_batch
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.replication.missing_records import LOSS_SHOWN_MS
-from klamm.proto.identifiers import BrokerId, Offset
+from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld
 from unit.broker.replication.test_record_deletion import delete
 from unit.broker.replication.test_replica_manager import led, manager, partition, produce, replica, simulated, topic
@@ -202,6 +204,37 @@ def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(
         assert not partition(cluster, 1).log.presumed_id.is_set
         aside = [data for path, data in disk.contents().items() if "/t-0" in path and path != own]
         assert sum(data.count(b"other") for data in aside) == count
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("source", ["t", "other"])
+def test_rule_40_a_transaction_marker_does_not_show_whose_segments_they_are(source: str) -> None:
+    """A transaction writes the same marker to all of its partitions."""
+
+    async def test(cluster: ReplicaWorld) -> None:
+        for name in ("t", "other"):
+            await topic(cluster, name, replicas=(1, 2))
+        clock = cluster.brokers[BrokerId(1)].clock
+        marker = TransactionMarker(ProducerId(7), ProducerEpoch(1), LeaderEpoch(0), True, 0)
+        for name in ("t", "other"):
+            leader = partition(cluster, 1, name).leader
+            assert leader is not None
+            batch = record_batch([name.encode()], producer_id=7, producer_epoch=0, transactional=True)
+            log = partition(cluster, 1, name).log
+            log.append_as_leader(batch, leader_epoch=leader.leader_epoch, now_ms=cluster.now_ms, is_own_state=True)
+            leader.append_marker(marker, 2, clock.monotonic_ms(), cluster.now_ms)
+        await cluster.until(lambda: all(partition(cluster, 2, name).high_watermark == 2 for name in ("t", "other")))
+        own, put = (partition(cluster, 1, name).log.segments.active.path for name in ("t", source))
+        broker = cluster.brokers[BrokerId(1)]
+        records = broker.disk.contents()[own]
+        await broker.stop()
+        broker.disk.overwrite(own, broker.disk.contents()[put])
+        keep_only_segments(cluster, 1)
+        await broker.start()
+        await both_are_in_sync(cluster)
+        assert broker.disk.contents()[own] == records
+        assert any("-stray" in path for path in broker.disk.contents()) == (source == "other")
 
     simulated(test)
 
