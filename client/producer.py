@@ -182,6 +182,7 @@ class Producer(TransactionMethods):
             self._closed = True
             _open_producers.discard(self)
             self._thread.run(self._core.close(_closed_error()))
+            self._thread.forget(self._core.lock)
 
     def __enter__(self) -> Self:
         return self

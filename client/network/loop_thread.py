@@ -64,6 +64,10 @@ class LoopThread:
         """Registers a lock that code on the loop may wait for. A thread that holds it must not wait for the loop."""
         self._locks.add(weakref.ref(lock, self._locks.discard))
 
+    def forget(self, lock: threading.RLock) -> None:
+        """Ends `waits_for`. Each wait looks at all locks, and the garbage collector may not free this one for long."""
+        self._locks.discard(weakref.ref(lock))
+
     def run(self, coroutine: Coroutine[Any, Any, Result], timeout_s: float | None = None) -> Result:
         """Runs a coroutine on the loop and waits for it. It is cancelled after a timeout.
 

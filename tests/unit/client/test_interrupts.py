@@ -7,6 +7,7 @@ import contextlib
 import gc
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -433,6 +434,13 @@ def test_a_wait_that_was_broken_off_holds_nobody_up(cluster: FakeCluster) -> Non
             happened = interrupt.happened
             assert producer.send("orders", b"z", partition=0).get(5).offset >= 0, f"chance {chance}"
     assert chance > 50
+
+
+def test_a_closed_producer_adds_no_work_to_later_waits(cluster: FakeCluster) -> None:
+    """Or the test above gains opportunities faster than it tries them, until the garbage collector runs."""
+    with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        assert weakref.ref(producer._core.lock) in loop_thread()._locks
+    assert weakref.ref(producer._core.lock) not in loop_thread()._locks
 
 
 class Copy:
