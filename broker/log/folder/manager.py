@@ -447,14 +447,18 @@ class LogManager:
         return settle_topic_id(self._file_system, directory, name, known.facts, self.rebuilt)
 
     def _take_cleaned(self, known: CheckpointedOffsets) -> None:
-        """Restores the progress of compaction. If a log has become shorter than that, compaction begins again."""
+        """Restores the progress of compaction. It begins again if the log may be an older copy: otherwise it would
+        remove tombstones, and never look at the records that they delete (rule 41).
+        """
         is_void = False
         for name, cleaned_to in known.cleaned.items():
             key = self.logs.key_of(name)
             if key is None:
                 continue
             log = self.logs[key]
-            if cleaned_to <= log.log_end_offset and known.is_about(name, log.topic_id):
+            is_shorter = log.log_end_offset < max(cleaned_to, known.recovery_points.get(name, 0))
+            may_be_older = is_shorter or log.cleaned_by < cleaned_to or log.presumed_id.is_set
+            if not may_be_older and known.is_about(name, log.topic_id):
                 log.cleaned_to = cleaned_to
             is_void = is_void or not log.cleaned_to
         if is_void:  # before the log grows past that offset again, with records that were never compacted
