@@ -35,11 +35,12 @@ from .folder.topic_ids import is_damaged_id, placeholder_id
 from .log_config import LogConfig
 from .log_parts import LogParts, Shortening
 from .log_storage import LogStorage
-from .offset_gaps import OffsetGaps
+from .offset_gaps import OFFSET_GAPS, OffsetGaps
 from .partition_log import PartitionLog
 from .producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from .producer_state import ProducerStates
 from .rebuilt_files import RebuiltFiles
+from .removal_marks import REMOVAL_MARKS
 from .segment_recovery import ScannedSegment, SegmentRecovery, restore_gaps
 from .segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from .segments.descriptor_pool import DescriptorPool
@@ -201,7 +202,7 @@ class _Loader:
         self._mark = TruncationMark(file_system, place.directory)
         self._was_marked = self._mark.is_left()
         self._names = set(listing.names)
-        self._summaries = listing.summaries
+        self._summaries = dict(listing.summaries)
         self._offsets = self._tidy(listing.names)
         self._gaps = OffsetGaps(file_system, place.directory)
         if (damage := self._gaps.load(self._names, prefers_copy=not last_run.had_no_summaries)) is not None:
@@ -211,8 +212,8 @@ class _Loader:
         self._epochs_on_disk = () if self._checkpoint is None else self._checkpoint.entries
         self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
         self._segments = [self._segment(base) for base in self._offsets[LOG_SUFFIX]]
-        if not (self._gaps.allowed or self._offsets[SUMMARY_SUFFIX] or LEADER_EPOCH_CHECKPOINT in self._names):
-            restore_gaps(self._gaps, self._segments)  # their marker may have gone with the other small files
+        if not self._gaps.allowed:
+            self._restore_gaps()
         self._start_mark = StartMark(file_system, place.directory)
         self._start = self._find_start()
         self._end_offset = self._segments[0].base_offset
@@ -312,6 +313,42 @@ class _Loader:
         segment.size = 0
         return segment
 
+    def _summary(self, segment: Segment) -> SegmentSummary | CorruptFileError:
+        """Returns the summary under this segment's name, or what is wrong with it."""
+        path = segment.summary_path
+        if not self._has(path):
+            return CorruptFileError(f"{path} is missing")
+        try:
+            if path not in self._summaries:
+                self._summaries[path] = read_summary(self._file_system, path)
+        except CorruptFileError as error:
+            return error
+        return self._summaries[path]
+
+    def _restore_gaps(self) -> None:
+        """The marker of the gaps may be lost with its copy. Batches are read only if another file hints at compaction,
+        or none is left that could.
+        """
+        directory, has_marks = self._place.directory, REMOVAL_MARKS in self._names
+        reads_all = has_marks or not (self._offsets[SUMMARY_SUFFIX] or LEADER_EPOCH_CHECKPOINT in self._names)
+        suspects, end_offset = set[int](), None
+        for segment in self._segments:
+            summary, end_offset = self._summary(segment), None
+            if isinstance(summary, SegmentSummary) and summary.size == segment.size:
+                if summary.base_offset != segment.base_offset or self._is_foreign(summary):
+                    continue
+                end_offset = summary.end_offset
+                if summary.lacks_records:
+                    suspects.add(segment.base_offset)
+            if reads_all:
+                suspects.add(segment.base_offset)
+        if suspects:
+            restore_gaps(self._gaps, self._segments, suspects, end_offset)
+        if self._gaps.allowed:
+            self._storage.note_rebuilt(f"{directory}/{OFFSET_GAPS} and its copy are missing")
+        elif has_marks:  # they mean nothing without gaps, and each start would read the log again
+            remove_if_present(self._file_system, f"{directory}/{REMOVAL_MARKS}")
+
     def _find_start(self) -> Offset:
         """Returns the log start. If the first segments are missing, an empty one takes their place."""
         segments, last_run = self._segments, self._last_run
@@ -379,14 +416,8 @@ class _Loader:
 
     def _own_summary(self, segment: Segment, following: int | None) -> SegmentSummary | CorruptFileError:
         """Returns the summary of a segment, or what is wrong with it. A file that is not this segment is set aside."""
-        path = segment.summary_path
-        try:
-            if not self._has(path):
-                raise CorruptFileError(f"{path} is missing")
-            summary = self._summaries.get(path) or read_summary(self._file_system, path)
-        except CorruptFileError as error:
-            return error
-        if summary.base_offset != segment.base_offset:
+        path, summary = segment.summary_path, self._summary(segment)
+        if isinstance(summary, CorruptFileError) or summary.base_offset != segment.base_offset:
             return summary
         if self._is_foreign(summary):
             first = first_header(segment)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -34,26 +35,42 @@ class ScannedSegment:
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
 
-def restore_gaps(gaps: OffsetGaps, segments: Sequence[Segment]) -> None:
-    """Allows gaps if the batches show one that no damage explains: whole batches, or the segment's bounds, are on both
-    sides of the batch after it. Compaction may then have reached the end of the log.
+def restore_gaps(
+    gaps: OffsetGaps, segments: Sequence[Segment], suspects: Container[int], log_end_offset: int | None
+) -> None:
+    """Allows gaps if a segment whose base offset is in `suspects` was compacted. Compaction may then have reached the
+    end of the log. `log_end_offset` is None unless a summary tells it.
 
     :raises OSError: the disk failed.
     """
-    has_gap, last = False, None
-    for segment, end_offset in zip(segments, [*(each.base_offset for each in segments[1:]), None], strict=False):
-        expected, follows_gap = segment.base_offset, False
-        for each in SegmentScan(
-            segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True
-        ).run():
-            if isinstance(each, DamagedRange):
-                expected, follows_gap = each.end_offset, False
-                continue
-            has_gap, last = has_gap or follows_gap, each.header
-            expected, follows_gap = last.next_offset, last.base_offset > expected
-        has_gap = has_gap or (follows_gap and expected == end_offset)
-    if has_gap and last is not None:
-        gaps.allow(last.next_offset, last.partition_leader_epoch)
+    bounds = list(zip(segments, [*(each.base_offset for each in segments[1:]), log_end_offset], strict=False))
+    if not any(_was_compacted(segment, end) for segment, end in bounds if segment.base_offset in suspects):
+        return
+    for segment, end_offset in reversed(bounds):
+        whole = (each.header for each in _scan_with_gaps(segment, end_offset) if isinstance(each, WholeBatch))
+        if last := deque(whole, maxlen=1):
+            gaps.allow(last[0].next_offset, last[0].partition_leader_epoch)
+            return
+
+
+def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
+    """True if a batch has lost records, or there is a gap that no damage explains: whole batches, or the segment's
+    bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were given up.
+    """
+    expected, follows_gap = segment.base_offset, False
+    for each in _scan_with_gaps(segment, end_offset):
+        if isinstance(each, DamagedRange):
+            expected, follows_gap = each.end_offset, False
+        elif follows_gap or (each.header.record_count and lacks_records(each.header)):
+            return True
+        else:
+            expected, follows_gap = each.header.next_offset, each.header.base_offset > expected
+    return follows_gap and expected == end_offset
+
+
+def _scan_with_gaps(segment: Segment, end_offset: int | None) -> Iterator[WholeBatch | DamagedRange]:
+    base_offset = segment.base_offset
+    return SegmentScan(segment.pread, segment.size, base_offset=base_offset, end_offset=end_offset, gaps=True).run()
 
 
 class SegmentRecovery:

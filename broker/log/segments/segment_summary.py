@@ -48,6 +48,12 @@ class SegmentSummary(NamedTuple):
         """The CRC of the first batch; 0 if unknown."""
         return parse_header(self.first_batch).crc
 
+    @property
+    def lacks_records(self) -> bool:
+        """True if some offsets of the segment are known to have no record."""
+        is_sparse = self.record_count != NOT_COUNTED and self.record_count < self.end_offset - self.base_offset
+        return is_sparse or parse_header(self.first_batch).base_offset > self.base_offset
+
     def encode(self) -> bytes:
         """Returns the bytes of the file."""
         fields = _FIELDS.pack(_VERSION, self.topic_id.bytes, *self[1:-1])

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
-from harness.keyed_logs import CleanedDisk, append_keyed, records
+from harness.keyed_logs import CleanedDisk, append_keyed, records, run_in_line
 from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
 from harness.record_batches import record_batch
 from klamm.broker.log.compaction.batch_filter import empty_batch
@@ -16,11 +16,13 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.offset_gaps import OFFSET_GAPS
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producer_state import ANY_PRODUCER, NO_PRODUCER
+from klamm.broker.log.removal_marks import REMOVAL_MARKS
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
 
 MARKER = f"{DIRECTORY}/{OFFSET_GAPS}"
+MARKS = f"{DIRECTORY}/{REMOVAL_MARKS}"
 
 
 def gappy(disk: FakeFileSystem, *places: tuple[int, int, int], config: LogConfig = SMALL) -> PartitionLog:
@@ -98,10 +100,10 @@ def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean
 
 
 def test_rule_18_without_the_marker_a_gap_is_damage(disk: FakeFileSystem) -> None:
-    gappy(disk, *PLACES)
+    gappy(disk, *PLACES[:3], config=LogConfig())
     disk.crash()
-    disk.remove(MARKER)
-    disk.remove(f"{MARKER}.copy")
+    for path in (MARKER, f"{MARKER}.copy", MARKS):
+        disk.remove(path)
     assert reopened(disk).log_end_offset == 0
 
 
@@ -426,3 +428,56 @@ def test_rule_40_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFil
     disk.overwrite(path, bytes(data))
     reopened(disk, clean=False)
     assert MARKER not in disk.files
+
+
+@pytest.mark.parametrize("clean", [True, False])
+@pytest.mark.parametrize("left", [None, b"", b"\0" * 9], ids=["deleted", "empty", "zeroed"])
+@pytest.mark.parametrize("has_marks", [True, False])
+def test_rule_40_a_compacted_log_may_lose_both_markers(clean: bool, left: bytes | None, has_marks: bool) -> None:
+    first = CleanedDisk()
+    for index in range(60):
+        append_keyed(first.log, (b"key-%d" % (index if index % 3 else 0), b"%d" % index))
+    assert first.clean()
+    before, cleaned_by = content(first.log), first.log.cleaned_by
+    if clean:
+        assert run_in_line(first.manager.shutdown())
+    first.disk.crash()
+    for path in (MARKER, f"{MARKER}.copy", *(() if has_marks else (MARKS,))):
+        first.disk.overwrite(path, left)
+    second = CleanedDisk(first.disk)
+    assert content(second.log) == before and not second.log.damage and not second.manager.short_logs
+    assert second.log.cleaned_by >= cleaned_by
+    assert left is not None or any(OFFSET_GAPS in message for _, message in second.manager.rebuilt.take())
+    third = second.restarted()
+    assert content(third.log) == before and not list(third.manager.rebuilt.take())
+
+
+@pytest.mark.parametrize("clean", [True, False])
+@pytest.mark.parametrize("places", [PLACES, PLACES[:3]])
+def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_both_markers(
+    disk: FakeFileSystem, clean: bool, places: tuple[tuple[int, int, int], ...]
+) -> None:
+    log = gappy(disk, *places)
+    before, end = content(log), log.log_end_offset
+    if clean:
+        log.close()
+    disk.crash()
+    for path in (MARKER, f"{MARKER}.copy"):
+        disk.overwrite(path, None)
+    log = reopened(disk, clean=clean, recovery_point=end if clean else 0)
+    assert (content(log), log.cleaned_by, bool(log.damage)) == (before, end, False)
+
+
+def test_rule_40_a_summary_confirms_a_gap_before_the_last_batch(disk: FakeFileSystem) -> None:
+    gappy(disk, (0, 1, 0), (5, 1, 0)).close()
+    for path in (MARKER, f"{MARKER}.copy"):
+        disk.overwrite(path, None)
+    assert offsets(content(reopened(disk, clean=True, recovery_point=6))) == [(0, 1), (5, 6)]
+
+
+def test_removal_marks_of_a_log_without_gaps_allow_none_and_cost_one_reading(disk: FakeFileSystem) -> None:
+    log = gappy(disk, (0, 1, 0), (1, 1, 0))
+    log.removal_marks.update(0, 9)
+    log.close()
+    assert not reopened(disk, clean=True, recovery_point=2).offset_gaps.allowed
+    assert MARKS not in disk.files
