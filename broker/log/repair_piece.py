@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ...proto.errors import CorruptRecordError
 from ...proto.identifiers import LeaderEpoch, Offset
-from ...proto.records.batch import batches, check_batch, filler
+from ...proto.records.batch import RecordBatchHeader, batches, check_batch, filler
 from .epoch_cache import EpochCache, EpochEntry
 from .offset_gaps import lacks_records
 from .segments.segment_scan import RELATIVE_OFFSET_MAX
@@ -86,7 +86,7 @@ def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache) -> Piece
 def epochs_with(piece: Piece, epochs: EpochCache) -> tuple[EpochEntry, ...] | None:
     """Returns the entries of an epoch cache that agrees with the batches of the piece; None if `epochs` does."""
     headers = [header for _, header in batches(piece.records)]
-    if all(epochs.epoch_for_offset(each.base_offset) in (None, each.partition_leader_epoch) for each in headers):
+    if all(_is_known(each, epochs) for each in headers):
         return None
     amended = EpochCache(entry for entry in epochs.entries if entry.start_offset < piece.first_offset)
     end = piece.first_offset
@@ -100,3 +100,11 @@ def epochs_with(piece: Piece, epochs: EpochCache) -> tuple[EpochEntry, ...] | No
         if entry.start_offset > end:
             amended.assign(*entry)
     return amended.entries
+
+
+def _is_known(header: RecordBatchHeader, epochs: EpochCache) -> bool:
+    """The cache may begin within the batch, as the log does. If it begins after it, the epoch was lost."""
+    epoch = epochs.epoch_for_offset(header.base_offset)
+    if epoch is None:
+        return epochs.epoch_for_offset(header.last_offset) is not None
+    return epoch == header.partition_leader_epoch

@@ -147,7 +147,7 @@ class ReplicaRepair:
         if peer in self.silent:
             return None
         log, (topic_id, number) = self._log, self._partition.key
-        anchor = min(end_offset, log.log_end_offset - 1)
+        anchor = self._anchor(end_offset)
         epoch = log.epoch_cache.epoch_for_offset(anchor)
         request = FetchRangeRequest(
             topic_id=topic_id,
@@ -186,6 +186,15 @@ class ReplicaRepair:
         except KafkaError as error:
             logger.warning("repair_refused partition=%s peer=%d error=%s", self._partition, peer, error)
             return None
+
+    def _anchor(self, offset: int) -> int:
+        """Where the histories are compared: at the first whole batch from `offset` on, or else at the last record. An
+        epoch cache that was rebuilt from the batches knows nothing of damaged ones.
+        """
+        last = self._log.log_end_offset - 1
+        while offset < last and (damaged := self._log.damage.at(offset)) is not None:
+            offset = damaged.end_offset
+        return min(offset, last)
 
     def _repaired(
         self, damaged: DamagedRange, end_offset: int, size_bytes: int, sources: set[BrokerId], *, has_records: bool

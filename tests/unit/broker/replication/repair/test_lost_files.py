@@ -194,3 +194,27 @@ def test_rule_44_the_status_promises_no_repair_of_a_log_that_has_failed() -> Non
         assert "waits for a restart" in messages[ProblemKind.DAMAGED]
 
     simulated(test)
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["from the start", "in the middle"])
+def test_rule_39_segments_in_a_row_are_repaired_although_no_file_has_their_epochs(first: int) -> None:
+    async def test(replicas: Replicas) -> None:
+        world, broker = replicas.world, replicas.world.brokers[BrokerId(2)]
+        for number in range(4):
+            replicas[2].log.roll(world.now_ms)
+            if number == 1:  # a new epoch
+                await world.brokers[BrokerId(1)].kill()
+                await world.until(lambda: replicas[3].leader is not None)
+            assert await replicas.produce(3 if number else 1) is ErrorCode.NONE
+        epochs = replicas[2].log.epoch_cache.entries
+        zeroed = tuple(segment.path.removesuffix(".log") for segment in replicas[2].log.segments)[first:-1]
+        await broker.kill()
+        for path, data in broker.disk.contents().items():
+            if path.startswith((*zeroed, f"{FOLDER}/leader-epoch-checkpoint")):
+                broker.disk.overwrite(path, bytes(len(data)))
+        await broker.start()
+        await world.until(lambda: records_of(replicas, 2) == records_of(replicas, 3))
+        await world.until(lambda: not replicas.problems(2))
+        assert replicas[2].log.epoch_cache.entries == epochs
+
+    simulated(test, (1, 3, 2))
