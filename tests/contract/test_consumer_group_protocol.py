@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 from contract.confluent_consumers import Partition, PolledConsumer, shared_out
 from harness.metadata_everywhere import wait_until_known_everywhere
@@ -64,7 +64,16 @@ class Topic:
         assert self.producer.flush(TIMEOUT_S) == 0
 
     def consumer(self, **config: object) -> PolledConsumer:
-        return PolledConsumer(self.servers, self.group, [self.name], **config)
+        """It commits only when it gives partitions up. librdkafka repeats a periodic commit that had to wait for
+        the coordinator, even after a newer one, and then records are read twice."""
+        return PolledConsumer(self.servers, self.group, [self.name], **{"auto_commit_interval_ms": 600_000, **config})
+
+    def commit_beginning(self) -> None:
+        """Then no member resets an offset. librdkafka lets an unfinished reset override the committed offset if it gets
+        the partition again (findings/librdkafka-reset-overrides-assigned-offset.sh)."""
+        offsets = ConsumerGroupTopicPartitions(self.group, [TopicPartition(*each, 0) for each in self.partitions])
+        committed = self.admin.alter_consumer_group_offsets([offsets])[self.group].result()
+        assert [each.error for each in committed.topic_partitions] == [None] * self.count
 
 
 def test_members_come_and_go_and_a_topic_grows(cluster: LocalCluster) -> None:
@@ -188,6 +197,7 @@ def test_a_topic_that_is_created_again_is_read_from_its_first_record(cluster: Lo
 
 def test_the_coordinator_is_killed_and_nothing_is_lost_or_doubled(cluster: LocalCluster) -> None:
     topic = Topic(cluster, 4)
+    topic.commit_beginning()
     with topic.consumer() as first, topic.consumer() as second:
         wait_for(lambda: shared_out([first, second], topic.partitions), timeout_s=TIMEOUT_S)
         topic.produce(range(100))
@@ -223,6 +233,7 @@ def test_a_group_rolls_over_to_the_new_protocol_and_back_while_records_arrive(
     cluster: LocalCluster, strategy: str
 ) -> None:
     topic = Topic(cluster, 6)
+    topic.commit_beginning()
     classic = {
         "group_protocol": "classic",
         "partition_assignment_strategy": strategy,
