@@ -287,6 +287,7 @@ class ConsumerGroupHeartbeatRequest:
     client_host: str = ""
     connection_id: int = 0
     sees_topic: SeesTopic | None = field(default=None, repr=False)
+    may_follow_a_loss: bool = False  # this client leaves fields out even if it has missed the last response
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,6 +124,14 @@ CLIENT_CASES: Final = (
         what="The connection is closed instead of NOT_COORDINATOR, which it does not retry (its issue 5586).",
         test="test_librdkafka_gets_its_offsets_although_the_coordinator_has_just_moved",
     ),
+    ClientCase(
+        name="lost-heartbeat-response",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/consumer_group_heartbeat.py",
+        what="It sends no full heartbeat after a time-out. Each response has its assignment; its last epoch counts.",
+        test="test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost",
+    ),
     # --- producers ---
     ClientCase(
         name="overtaking-batch",

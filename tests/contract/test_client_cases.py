@@ -381,6 +381,43 @@ def test_librdkafka_reports_no_error_if_the_group_changes_its_type_during_a_join
 # --- libraries that do not run here: their requests are replayed ---
 
 
+def test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a time-out it sends the old epoch and no other field, as if the response had said nothing."""
+
+    async def scenario(stage: Stage) -> None:
+        await stage.broker.create_topic("t", [1])
+        await stage.create_state_topic(OFFSETS)
+        heartbeat, withheld = stage.broker.groups.consumer_group_heartbeat, []
+
+        async def withhold_once(request: Any, *more: Any) -> Any:
+            result = await heartbeat(request, *more)
+            if withheld or sum(map(len, (result.assignment or {}).values())) < 2:
+                return result
+            withheld.append(result)
+            return replace(result, member_epoch=request.member_epoch, assignment=None)
+
+        async def poll_until_it_has(count: int) -> None:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                while len(consumer.assignment()) < count:
+                    await asyncio.to_thread(consumer.poll, 0.02)
+
+        monkeypatch.setattr(stage.broker.groups, "consumer_group_heartbeat", withhold_once)
+        consumer, lost = Consumer(stage.librdkafka(group_id="g", group_protocol="consumer")), list[Any]()
+        try:
+            consumer.subscribe(["t"], on_lost=lambda _, partitions: lost.extend(partitions))
+            await poll_until_it_has(1)
+            stage.cluster.add_partitions("t", 2, {1: [1]})
+            await stage.broker.replay()
+            await poll_until_it_has(2)
+            assert withheld and not lost
+        finally:
+            await asyncio.to_thread(consumer.close)
+
+    run(tmp_path, scenario)
+
+
 def test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         await stage.broker.create_topic("t")

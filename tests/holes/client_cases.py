@@ -30,6 +30,7 @@ SWITCHES: Final = {
     "leader-epoch-0": ("return replace(offset, leader_epoch=None)", "return offset"),
     "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
     "wait-for-new-coordinator": ("await context.broker.lost_leaders.wait_for_successor(found)", "False"),
+    "lost-heartbeat-response": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wake-stalled-producer": ("not error and context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "crashed-broker-listed": ("**_just_crashed(context, image), ", ""),
     "all-brokers-fenced": ("alive if alive or endpoint is None else {broker_id: endpoint}", "alive"),

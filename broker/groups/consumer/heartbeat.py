@@ -64,7 +64,11 @@ class Heartbeat:
         if after is None:
             message = "The consumer group member is in a unknown state. The member must abandon all its partitions."
             return refuse(ErrorCode.FENCED_MEMBER_EPOCH, message)
-        tell = is_full(request) or after.assigned_partitions != before_step.assigned_partitions
+        tell = (
+            is_full(request)
+            or request.may_follow_a_loss
+            or after.assigned_partitions != before_step.assigned_partitions
+        )
         return ConsumerGroupHeartbeatResult(
             ErrorCode.NONE,
             member_id=after.member_id,
@@ -92,7 +96,9 @@ class Heartbeat:
                 return refusal
         if known is None:
             return ConsumerGroupMember(member_id) if joins else _unknown_member(member_id, self._state.group_id)
-        return check_epoch(known, request.member_epoch, request.owned_partitions) or known
+        # Unchanged partitions are those of the heartbeat that raised the epoch, so it had none left to give up.
+        owned = {} if request.may_follow_a_loss and request.owned_partitions is None else request.owned_partitions
+        return check_epoch(known, request.member_epoch, owned) or known
 
     def _take_over(
         self, holder: ConsumerGroupMember, member_id: str, instance_id: str

@@ -18,6 +18,7 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ...groups.consumer.member import JOIN_EPOCH
 from ...groups.group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult, Partitions
+from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get
 
@@ -60,6 +61,8 @@ def _asked(request: Any, context: RequestContext) -> ConsumerGroupHeartbeatReque
         client_id=context.client_id,
         client_host=context.client_host,
         connection_id=context.connection_id,
+        # client case: lost-heartbeat-response
+        may_follow_a_loss=context.library is ClientLibrary.LIBRDKAFKA,
     )
 
 
