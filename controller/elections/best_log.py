@@ -72,7 +72,7 @@ def best_log(partition: PartitionImage, logs: Logs) -> DescribedLog | None:
 def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: DescribedLog) -> bool:
     """True if the records of `other` past the point of divergence are not committed."""
     offset = log.agrees_until(other)
-    ours, theirs = _side(partition, logs, log, offset), _side(partition, logs, other, offset)
+    ours, theirs = _side(partition, logs, log, other), _side(partition, logs, other, log)
     if theirs.is_committed:
         return False
     if ours.is_committed:
@@ -89,10 +89,14 @@ def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: D
     return is_newer and not theirs.holders and any(replica in logs for replica in partition.eligible_leader_replicas)
 
 
-def _side(partition: PartitionImage, logs: Logs, log: DescribedLog, offset: int) -> _Side:
-    witnesses = {
-        replica: each for replica, each in logs.items() if each.tip == log.tip or each.agrees_until(log) > offset
-    }
+def _side(partition: PartitionImage, logs: Logs, log: DescribedLog, rival: DescribedLog) -> _Side:
+    offset = log.agrees_until(rival)
+
+    def is_witness(each: DescribedLog) -> bool:
+        # A log that has compacted or deleted the records in dispute seems to agree with both. Its end tells its side.
+        return each.agrees_until(log) > offset and (log.contains(each) or not rival.contains(each))
+
+    witnesses = {replica: each for replica, each in logs.items() if each.tip == log.tip or is_witness(each)}
     return _Side(
         is_committed=any(each.high_watermark > offset for each in witnesses.values()),
         holders=sum(map(partition.is_holder, witnesses)),
