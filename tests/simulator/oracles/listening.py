@@ -16,6 +16,7 @@ from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequ
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.folder.topic_ids import placeholder_id
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
@@ -124,6 +125,7 @@ class _Logs:
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
         hooks.after(LogManager, "_load", self._loaded)
+        hooks.around(PartitionLog, "restore_topic_id", self._restore_topic_id)
         hooks.after(LogManager, "note_registered", lambda *_: self._oracles.commits.registered(current_node_id()))
         hooks.around(LogManager, "delete", self._delete)
         hooks.around(LogManager, "set_aside", self._set_aside)
@@ -214,6 +216,8 @@ class _Logs:
         node = oracles.world.brokers[current_node_id()]
         oracles.commits.started(node.broker_id)
         for partition, log in manager.logs.items():
+            if log.topic_id == placeholder_id(log.topic_partition.topic):
+                self._lost_topic_id(node.broker_id, log)
             if oracles.durability is not None and oracles.durability.loaded(node, partition, log):
                 continue
             damaged = (node.broker_id, partition) in oracles.decay
@@ -234,6 +238,20 @@ class _Logs:
             if partition not in manager.logs:
                 oracles.log_missing(node, partition, known)
         oracles.power_cuts.discard(node.broker_id)
+
+    def _lost_topic_id(self, broker_id: int, log: PartitionLog) -> None:
+        """The log is checked against the history that it had under its own id, where it counts as missing for now."""
+        logs = self._oracles.logs
+        for key, _ in logs.on(broker_id):
+            if logs.name(key) == str(log.topic_partition):
+                logs.copy(broker_id, key, self._key(log))
+
+    def _restore_topic_id(self, restore: Callable[..., None], log: PartitionLog, *arguments: Any, **named: Any) -> None:
+        before = self._key(log)
+        restore(log, *arguments, **named)
+        if before.topic_id == placeholder_id(log.topic_partition.topic):
+            self._oracles.logs.copy(current_node_id(), before, self._key(log))
+            self._oracles.logs.drop(current_node_id(), before)
 
     def _delete(self, delete: Callable[..., None], manager: LogManager, partition: TopicIdPartition) -> None:
         oracles = self._oracles

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from copy import deepcopy
 from typing import NamedTuple
 
 from klamm.proto.identifiers import TopicIdPartition
@@ -154,6 +155,12 @@ class ReplicaLogs:
         if log is None:
             log = self._logs[broker_id, partition] = ReplicaLog()
         return log
+
+    def copy(self, broker_id: int, partition: TopicIdPartition, new: TopicIdPartition) -> None:
+        """The log now goes by another topic id."""
+        self._logs[broker_id, new] = deepcopy(self.of(broker_id, partition))
+        if partition in self.compacted:
+            self.compacted.add(new)
 
     def drop(self, broker_id: int, partition: TopicIdPartition) -> None:
         """The log's folder was deleted."""
