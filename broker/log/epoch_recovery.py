@@ -130,7 +130,7 @@ def decide_epochs(
     if judge.checkpoint is not None:
         return EpochVerdict(judge.checkpoint, False, judge.restamped, cut, doubt_from)
     kept = runs if cut is None else runs[: runs.index(cut)]
-    return EpochVerdict(epochs_of(kept, checkpoint), True, judge.restamped, cut, doubt_from)
+    return EpochVerdict(epochs_of(kept, checkpoint, latest), True, judge.restamped, cut, doubt_from)
 
 
 def _may_have_come_back(judge: _Judge, index: int) -> bool:
@@ -143,15 +143,20 @@ def _may_have_come_back(judge: _Judge, index: int) -> bool:
     return not (judge.is_confirmed_from(index) or judge.is_checkpoint_old())
 
 
-def epochs_of(runs: Sequence[EpochRun], checkpoint: EpochCache | None = None) -> EpochCache:
-    """Returns the epochs of these batches. The checkpoint only fills in where there are none, if it fits.
+def epochs_of(
+    runs: Sequence[EpochRun], checkpoint: EpochCache | None = None, latest: EpochEntry | None = None
+) -> EpochCache:
+    """Returns the epochs of these batches. The checkpoints only fill in where there are none, if they fit.
 
     Otherwise an epoch begins where the batch before its first one ends: see `PartitionLog.append_as_follower`.
+    After damage that is a guess, so a leader truncates no follower to a damaged offset.
     """
     cache = EpochCache()
     for run in runs:
         before = cache.latest_epoch
         start = run.after
+        if latest is not None and before is not None and latest.epoch == run.epoch:
+            start = latest.start_offset if run.after <= latest.start_offset <= run.base_offset else start
         if checkpoint is not None and run.after < run.base_offset:
             for entry in checkpoint.between(run.after, run.base_offset + 1):
                 if (before is None or before <= entry.epoch) and entry.epoch <= run.epoch:

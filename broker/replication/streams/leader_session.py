@@ -429,6 +429,11 @@ class LeaderSession:
         if isinstance(found, ErrorCode):
             data.error_code = found
             return 0
+        if found is not None and _is_damaged_at(partition, found.end_offset):
+            # Where an epoch ends may be a guess there, and the follower may have the only whole copy (rule 39). It
+            # could not copy anything before the repair anyway.
+            data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+            return 0
         if found is not None:
             data.diverging_epoch.CopyFrom(found)
             data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
@@ -482,6 +487,10 @@ def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
     data.log_start_offset = log.log_start_offset
     data.explained_to = min(log.start_mark.explained_to, log.log_start_offset)
     data.due_ms = log.start_mark.due_ms
+
+
+def _is_damaged_at(partition: Partition, offset: int) -> bool:
+    return any(each.first_offset <= offset < each.end_offset for each in partition.log.damage.ranges)
 
 
 def _error_or_divergence(

@@ -186,3 +186,33 @@ def test_a_follower_that_needs_what_its_leader_lacks_waits_for_the_repair() -> N
         assert replicas.world.partition("t", 0).leader_epoch == 0
 
     simulated(test)
+
+
+@pytest.mark.parametrize("is_start_known", [True, False], ids=["the folder knows the epoch's start", "nothing does"])
+def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_whole_copy(is_start_known: bool) -> None:
+    """Without its epoch checkpoint, the leader cannot see in the damaged batch where the old epoch ends."""
+
+    async def test(replicas: Replicas) -> None:
+        world, old = replicas.world, bytes(replicas.file(1))
+        first, second = (world.brokers[BrokerId(number)] for number in (1, 2))
+        await first.kill()
+        await world.until(lambda: replicas[2].leader is not None)
+        for _ in range(3):
+            assert await replicas.produce(2) is ErrorCode.NONE
+        await asyncio.sleep(6)  # the folder's checkpoint is written every five seconds
+        await second.kill()
+        replicas.damage(2, COUNT - 1)
+        for name in ["t-0/leader-epoch-checkpoint"] + ["klamm-checkpoint"] * (not is_start_known):
+            del second.disk.files[f"/broker-2/{name}"]
+        await second.start()
+        await world.until(lambda: second.manager is not None and replicas[2].leader is not None)
+        await first.start()
+        await asyncio.sleep(30)
+        assert replicas.file(1).startswith(old)
+        if is_start_known:
+            assert await replicas.offsets(0, world.partition("t", 0).leader or 0) == list(range(COUNT + 3))
+            assert replicas.file(1) == replicas.file(2)
+        else:
+            assert replicas.problems(2) == [ProblemKind.UNREPAIRABLE]
+
+    simulated(test, (1, 2))
