@@ -27,6 +27,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...proto.transport.local_sockets import close_connections_to_nodes
 from ...proto.transport.node_network import NodeNetwork
 from ...proto.transport.tls.certificates import look_at_all, watch_all
+from .allocator import return_freed_memory
 from .deferred_import import import_deferred_later
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, report_to_starter
@@ -170,6 +171,7 @@ async def serve(
     tasks = [
         loop.create_task(watch_all(), name="watch-certificates"),
         loop.create_task(import_deferred_later(), name="deferred-imports"),
+        loop.create_task(return_freed_memory(), name="return-freed-memory"),
     ]
     code, node_id = STOPPED, config.node_id
     monitor = Monitor(config.monitoring, node)
