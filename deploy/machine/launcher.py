@@ -1,8 +1,8 @@
 """The launcher of this program, which starts the nodes of all its clusters as forks of one process.
 
 `klamm.deploy.node.launcher` is that process, and says why. It runs while a cluster needs it (`SharedLauncher.use`), or
-is kept for the next one, and ends with this program, even if that is killed. Nodes that it cannot start are started
-without it.
+is kept for the next one, and ends with this program, even if that is killed. One that has been idle for long is
+replaced at the next order. Nodes that it cannot start are started without it.
 """
 
 from __future__ import annotations
@@ -158,6 +158,13 @@ class _Launcher:
         return self._process.poll() is not None
 
     @property
+    def takes_orders(self) -> bool:
+        """False once it has ended, or has been idle for long and only waits for its nodes."""
+        closed = select.poll()
+        closed.register(self._socket, select.POLLIN)  # it never writes
+        return not self.has_ended and not closed.poll(0)
+
+    @property
     def has_nodes(self) -> bool:
         return any(node.is_running for node in self.nodes)
 
@@ -170,7 +177,8 @@ class _Launcher:
         try:
             order.send(self._socket, stdout=their_stdout, stderr=log.fileno(), status_fd=their_status_fd)
         except OSError:
-            self.kill()  # now the status pipe ends
+            if self.takes_orders:
+                self.kill()  # now the status pipe ends
         finally:
             os.close(their_stdout)
             os.close(their_status_fd)
@@ -279,7 +287,7 @@ class SharedLauncher:
             return None
         state = inherited_state(environment)
         for launcher in list(self._launchers):
-            if launcher.state == state and not launcher.has_ended:
+            if launcher.state == state and launcher.takes_orders:
                 return launcher if launcher.is_usable else None
             if launcher.has_ended or not launcher.has_nodes:
                 self._launchers.remove(launcher)

@@ -6,6 +6,7 @@ and send their orders through the socket DESCRIPTOR. It ends when the other end 
 
 The first nodes get only what they need to become ready. If more clusters may follow, the launcher then imports what the
 requests of clients need, and later nodes have that from the start. Between its steps it reports the exits of nodes.
+After `IDLE_SECONDS_MAX` without work it gives its memory back: it becomes `exit_reporter.py`, and takes no more orders.
 
 A node must not notice that it is a fork. It gets the session, folder, environment, arguments and files of its order,
 and inherits everything else from the program that started the launcher. What a process draws at random must differ
@@ -26,11 +27,12 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, Literal
+from typing import Final, Literal, NoReturn
 
 from ...cluster.process.deferred_import import defer_imports
 from ..machine.launch_order import ENDED, IMPORT_AHEAD, REFUSED, STARTED, LaunchOrder, write_status
 from ..machine.reaper import process_start_time
+from . import exit_reporter
 from .branch import Branch
 from .dataclass_cache import DataclassCache
 from .module_bundle import ModuleBundle
@@ -41,6 +43,8 @@ assert sys.platform == "linux"  # for mypy: on other systems no launcher is star
 
 _CONTROLLER: Final = "klamm.controller"
 _OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
+IDLE_SECONDS_MAX: Final = 15.0
+"""A new launcher takes about half a second, so tests that are this slow hardly notice it."""
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
 
@@ -75,12 +79,22 @@ class Launcher:
                     self._close_others()
                     _become(own[0], *own[1])
                     return own[0]
-            elif events := self._poll.poll(None if self._steps_ahead is None else 0):
+            elif events := self._poll.poll(1000 * IDLE_SECONDS_MAX if self._steps_ahead is None else 0):
                 for descriptor, _ in events:
                     self._attend(descriptor)
-            else:
+            elif self._steps_ahead is not None:
                 self._take_step_ahead()
+            elif not self._branches:
+                self._retire()
         return None
+
+    def _retire(self) -> NoReturn:
+        """An order that is on its way loses its status pipe, so its node is started without a launcher."""
+        self._owner.close()
+        for _, status_fd in self._nodes.values():
+            os.set_inheritable(status_fd, True)
+        nodes = [f"{pid}:{status_fd}" for pid, status_fd in self._nodes.values()]
+        os.execv(sys.executable, [sys.executable, "-IS", exit_reporter.__file__, *nodes])
 
     def _attend(self, descriptor: int) -> None:
         if descriptor in self._nodes:

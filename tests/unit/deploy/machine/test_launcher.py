@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 from harness.waiting import wait_for
 from klamm.deploy.machine import launcher as module
@@ -26,6 +27,12 @@ with LAUNCHER.use():
     LAUNCHER.prepare(2, {})
     print(*LAUNCHER.pids, flush=True)
     signal.pause()
+"""
+IMPATIENT = """
+import sys
+from klamm.deploy.node import launcher
+launcher.IDLE_SECONDS_MAX = 1
+sys.exit(launcher.main())
 """
 
 
@@ -70,6 +77,27 @@ def test_signals_and_exit_codes_are_those_of_a_child(launcher: SharedLauncher, t
         os.kill(node.pid, number)
         assert node.wait() == node.wait() == -number
         assert process_start_time(node.pid) is None
+
+
+@pytest.mark.slow
+def test_an_idle_launcher_gives_its_memory_back_and_still_reports_exit_codes(
+    launcher: SharedLauncher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = subprocess.Popen
+    monkeypatch.setattr(
+        subprocess, "Popen", lambda command, **options: start([sys.executable, "-c", IMPATIENT, command[-1]], **options)
+    )
+    launcher.keep()
+    first = _started(launcher, tmp_path)
+    old = psutil.Process(launcher.pids[0])
+    wait_for(lambda: "exit_reporter" in " ".join(old.cmdline()))
+    second = _started(launcher, tmp_path)
+    assert psutil.Process(second.pid).ppid() == launcher.pids[1] != old.pid
+    for node in (first, second):
+        os.kill(node.pid, signal.SIGTERM)
+        assert node.wait() == -signal.SIGTERM
+    wait_for(lambda: old.status() == psutil.STATUS_ZOMBIE)
+    launcher.end()
 
 
 def test_nodes_outlive_a_killed_launcher_and_the_next_start_makes_another(
