@@ -9,13 +9,16 @@ Classes of exceptions that extend others are not among them (tests/unit/test_com
 import os
 import shlex
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from setuptools import setup
+from setuptools.command.build_ext import build_ext
 
 MODULES = (
     "broker/access/partitions",
+    "broker/coordination/entry",
     "broker/kafka/connection",
     "broker/kafka/connection_limits",
     "broker/kafka/dispatch",
@@ -27,7 +30,15 @@ MODULES = (
     "broker/kafka/outbox",
     "broker/kafka/sasl_login",
     "broker/log/consumer_read",
+    "broker/log/disk_gauge",
+    "broker/log/epoch_cache",
+    "broker/log/follower_run",
+    "broker/log/leader_epochs",
+    "broker/log/log_config",
+    "broker/log/log_parts",
     "broker/log/log_reader",
+    "broker/log/log_storage",
+    "broker/log/offset_gaps",
     "broker/log/open_transactions",
     "broker/log/partition_log",
     "broker/log/producer_entry",
@@ -41,16 +52,20 @@ MODULES = (
     "broker/replication/batches/in_line_preparation",
     "broker/replication/batches/prepared_batch",
     "broker/replication/batches/topic_compression",
+    "broker/replication/coordinated_compaction",
+    "broker/replication/deadline_timer",
     "broker/replication/fetch",
     "broker/replication/leader_replica",
     "broker/replication/partition",
     "broker/replication/partition_request",
     "broker/replication/partitions",
     "broker/replication/produce",
+    "broker/replication/purgatory",
     "broker/replication/rules/confirmations",
     "broker/replication/rules/follower",
     "broker/replication/rules/isr",
     "broker/replication/rules/leader",
+    "broker/replication/rules/offsets",
     "broker/replication/streams/follower_session",
     "broker/replication/streams/leader_session",
     "broker/replication/traffic",
@@ -60,11 +75,13 @@ MODULES = (
     "client/produce/producer_batch",
     "client/produce/producer_core",
     "client/strategies/partitioner",
+    "cluster/confirmed_clock",
     "cluster/process/monitoring/metrics",
     "cluster/process/system_clock",
     "proto/kafka_types",
     "proto/records/batch",
     "proto/records/check",
+    "proto/value",
 )
 BUILD_REQUIREMENTS = ("mypy~=2.5.0", "types-grpcio>=1.0", "types-protobuf>=7.35")
 """mypyc is a part of mypy. It checks types first, and needs those of gRPC and protobuf for that."""
@@ -90,9 +107,25 @@ def extensions() -> list[Any]:
     # What mypy says about a module that is not compiled depends on the installed packages, and must not stop the build.
     options = ["--config-file=", "--explicit-package-bases", "--ignore-missing-imports", "--follow-imports=silent"]
     files = [str(package / f"{name}.py") for name in MODULES]
-    level = "0" if HOW == "quickly" else "3"
-    return list(mypycify([*options, *files], opt_level=level, target_dir=str(base / "c"), group_name="klamm"))
+    level = "0" if HOW == "quickly" else "2"
+    compiling = {"opt_level": level, "debug_level": "0", "multi_file": True}
+    return list(mypycify([*options, *files], target_dir=str(base / "c"), group_name="klamm", **compiling))
+
+
+class ParallelBuild(build_ext):
+    """Compiles the C files of an extension on all cores. setuptools does that only for several extensions."""
+
+    def build_extensions(self) -> None:
+        compile_all = self.compiler.compile
+
+        def compile_each(sources: list[str], **options: Any) -> list[str]:
+            with ThreadPoolExecutor(os.cpu_count()) as pool:
+                return list(pool.map(lambda source: compile_all([source], **options)[0], sources))
+
+        self.compiler.compile = compile_each
+        super().build_extensions()
 
 
 compiled = {"ext_modules": extensions(), "setup_requires": list(BUILD_REQUIREMENTS)} if HOW in ("1", "quickly") else {}
-setup(script_name="setup.py", **compiled)  # setuptools leaves a script with this name out of the package
+# setuptools leaves a script with this name out of the package.
+setup(script_name="setup.py", cmdclass={"build_ext": ParallelBuild}, **compiled)

@@ -154,10 +154,10 @@ class ErrorCode(IntEnum):
     @classmethod
     def of(cls, number: int) -> ErrorCode:
         """The code with this number; UNKNOWN_SERVER_ERROR for a number that this version does not know."""
-        try:
-            return cls(number)
-        except ValueError:
-            return cls.UNKNOWN_SERVER_ERROR
+        return _BY_NUMBER.get(number, cls.UNKNOWN_SERVER_ERROR)
+
+
+_BY_NUMBER: Final = {code.value: code for code in ErrorCode}
 
 
 class KafkaError(Exception):

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Collection, Sequence
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -151,7 +152,7 @@ class WireReader:
     def uuid(self) -> UUID | None:
         """None for the zero id, which stands for none."""
         data = self.raw(16)
-        return None if data == _ZERO_ID else UUID(bytes=data)
+        return None if data == _ZERO_ID else uuid_of(data)
 
     # --- strings and bytes -----------------------------------------------------------------------------------
 
@@ -347,6 +348,12 @@ class WireWriter:
         """Everything written, in pieces."""
         self._parts.append(self._data)
         return self._parts
+
+
+@lru_cache(maxsize=1024)
+def uuid_of(data: bytes) -> UUID:
+    """The id with these 16 bytes. Requests name the same few topics again and again, and a `UUID` is slow to make."""
+    return UUID(bytes=data)
 
 
 def encoded_string(value: str, flexible: bool = False) -> bytes:

@@ -24,9 +24,9 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
 from ..replication.deadline_timer import DeadlineTimer
-from ..replication.purgatory import Waiting
 from .append_queue import AppendQueue, Write
 from .effects import Append, Effects, Reply, StateMachine, Ticket
+from .entry import Entry
 from .replay import Replay
 from .state_log import StateLog
 from .waiters import Waiters
@@ -44,20 +44,6 @@ class ShardState(Enum):
     LOADING = "loading"
     ACTIVE = "active"
     CLOSED = "closed"
-
-
-class Entry(Waiting, Generic[M]):
-    """One key of a shard. In the timer it stands for the next deadline of its state machine."""
-
-    __slots__ = ("deadline_ms", "key", "last_end_offset", "machine", "shard")
-
-    def __init__(self, shard: Shard[M], key: str, machine: M) -> None:
-        super().__init__()
-        self.shard = shard
-        self.key = key
-        self.machine = machine
-        self.deadline_ms: int | None = None  # as the timer knows it
-        self.last_end_offset = Offset(0)  # of the last batch that the state machine appended
 
 
 @dataclass(slots=True, kw_only=True)

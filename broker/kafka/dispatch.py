@@ -15,6 +15,7 @@ from functools import partial
 from time import perf_counter
 from typing import Any, Final, NamedTuple, Never, Protocol
 
+from ...cluster.process.monitoring.metrics import Histogram
 from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, OutdatedVersionError, UnservedVersionError, WireError, WireReader
 from ..access.client_watch import ClientWatch
 from ..security.identity import ClientIdentity
@@ -27,6 +28,7 @@ from .throttling import metered
 
 HEADER: Final = struct.Struct(">hhi")
 """API key, version, correlation id."""
+HEADER_SIZE: Final = 8
 _KNOWN_HEADER_BYTES_MAX: Final = 256
 
 Encode = Callable[[Any], Parts | None]
@@ -87,6 +89,8 @@ class Dispatcher:
         "_library",
         "_listener_name",
         "_opened_ms",
+        "_quotas",
+        "_request_times",
         "_routes",
         "_software",
         "client",
@@ -97,6 +101,8 @@ class Dispatcher:
     ) -> None:
         """`address` and `port` are the client's, as the socket reports them."""
         self._broker = listener.broker
+        self._quotas = self._broker.quotas
+        self._request_times: dict[str, Histogram] = self._broker.request_times
         self._listener_name = listener.name
         self._connection_id = connection_id
         self._routes = listener.routes(connection_id, port)
@@ -123,12 +129,12 @@ class Dispatcher:
 
         :raises WireError: the request is malformed or not supported, or its handler wants the connection closed.
         """
-        if len(frame) < HEADER.size:
+        if len(frame) < HEADER_SIZE:
             raise WireError(f"a request of {len(frame)} bytes has no header")
         key, version, correlation_id = HEADER.unpack_from(frame)
         last = self._last_header
         # Most requests begin with the same bytes as the one before, except for the correlation id.
-        if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER.size):
+        if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER_SIZE):
             route, context, position = last.route, last.context, last.position
         else:
             try:
@@ -146,7 +152,7 @@ class Dispatcher:
             raise WireError(f"{route.api.name} request of {len(frame)} bytes")
         begun = perf_counter()
         result = self._call_handler(route, frame, position, context)
-        if self._broker.quotas.are_set:
+        if self._quotas.are_set:
             result = metered(connection, route, context, len(frame), begun, result)
         self._deliver(connection, correlation_id, route, result, len(frame), begun)
 
@@ -154,7 +160,7 @@ class Dispatcher:
         """Puts the response into the slot of a request that has waited. :raises WireError: see `dispatch`."""
         slot.parts = encode(result)
         slot.done = True
-        self._broker.request_times[slot.route.api.name].observe(perf_counter() - slot.begun)
+        self._request_times[slot.route.api.name].observe(perf_counter() - slot.begun)
 
     # --- requests of a login: quotas belong to users, so none applies yet ------------------------------------
 
@@ -182,7 +188,7 @@ class Dispatcher:
     # --- the steps -------------------------------------------------------------------------------------------
 
     def _warn_of_old_version(self, frame: bytearray, api: Api, version: int) -> None:
-        client_id = WireReader(frame, HEADER.size).nullable_string() or ""
+        client_id = WireReader(frame, HEADER_SIZE).nullable_string() or ""
         broker = self._broker
         watch = ClientWatch(broker.client_warnings, broker.image, client_id, self._software, self.client.host)
         watch.sent_old_version(api.name.title().replace("_", ""), version, api.min_version)
@@ -206,7 +212,7 @@ class Dispatcher:
         context.software = self._software
         position = body.position
         if position <= _KNOWN_HEADER_BYTES_MAX:
-            rest = bytes(frame[HEADER.size : position])
+            rest = bytes(frame[HEADER_SIZE:position])
             self._last_header = _Header(bytes(frame[:4]), rest, route, context, position)
         return context, position
 
@@ -236,12 +242,12 @@ class Dispatcher:
             return
         else:
             connection.respond(correlation_id, route, encoded_response(route, result))
-        self._broker.request_times[route.api.name].observe(perf_counter() - begun)
+        self._request_times[route.api.name].observe(perf_counter() - begun)
 
 
 def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
     """The last part of a request's header, and a reader of the body behind it."""
-    cursor = WireReader(frame, HEADER.size, elements_max=ELEMENTS_FOR_ANYBODY)
+    cursor = WireReader(frame, HEADER_SIZE, elements_max=ELEMENTS_FOR_ANYBODY)
     client_id = cursor.nullable_string() or ""  # null counts as empty, as in Apache Kafka
     cursor.flexible = route.flexible  # the client id has a classic length in every version
     cursor.skip_tags()

@@ -6,6 +6,7 @@ gets its own buffer. That buffer grows with the bytes received, never with the l
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,6 +14,7 @@ from ...proto.kafka_types import WireError
 
 LENGTH_BYTES: Final = 4
 SHARED_BUFFER_BYTES: Final = 256 * 1024
+_LENGTH: Final = struct.Struct(">i")
 _FIRST_BYTES: Final = 4096
 _GROWTH: Final = 4
 
@@ -76,7 +78,7 @@ class FrameReader:
         position = 0
         while end - position >= LENGTH_BYTES:
             start = position + LENGTH_BYTES
-            size = int.from_bytes(shared[position:start], "big", signed=True)
+            size: int = _LENGTH.unpack_from(shared, position)[0]
             if not 0 <= size <= self._bytes_max:
                 self.refused = bytes(shared[position:start])
                 self.error = WireError(f"the request has {size} bytes, but {self._limit_key} is {self._bytes_max}")

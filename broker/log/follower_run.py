@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final
 
 from ...proto.errors import CorruptRecordError
 from ...proto.records.batch import RecordBatchHeader, check_batch
+from ...proto.value import Value
 
 
-class LogEnd(NamedTuple):
+class LogEnd(Value):
     """The end of the log, which the batches must continue."""
 
-    offset: int
-    epoch: int  # of the last batch; 0 if there is none
-    is_empty: bool
+    def __init__(self, offset: int, epoch: int, is_empty: bool) -> None:
+        self.offset: Final = offset
+        self.epoch: Final = epoch  # of the last batch; 0 if there is none
+        self.is_empty: Final = is_empty
 
 
 def checked_headers(records: bytes | memoryview, end: LogEnd, *, gaps: bool) -> tuple[list[RecordBatchHeader], bool]:

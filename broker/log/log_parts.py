@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
+from ...proto.value import Value
 from .aborted_transactions import AbortedTransactions
 from .damage import FoundDamage
 from .epoch_cache import EpochCache
@@ -20,13 +21,16 @@ from .segments.segment_list import SegmentList
 from .start_mark import StartMark
 
 
-class AppendedBatch(NamedTuple):
+class AppendedBatch(Value):
     """The offsets that a leader's batch got."""
 
-    base_offset: Offset
-    last_offset: Offset
-    duplicate: bool  # a retry: these are the offsets of the first attempt
-    log_append_time_ms: int | None  # None: records keep the producer's timestamps
+    def __init__(
+        self, base_offset: Offset, last_offset: Offset, duplicate: bool, log_append_time_ms: int | None
+    ) -> None:
+        self.base_offset: Final = base_offset
+        self.last_offset: Final = last_offset
+        self.duplicate: Final = duplicate  # a retry: these are the offsets of the first attempt
+        self.log_append_time_ms: Final = log_append_time_ms  # None: records keep the producer's timestamps
 
 
 class Shortening(NamedTuple):

@@ -11,11 +11,12 @@ from __future__ import annotations
 import struct
 from collections import OrderedDict
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final
 
 from crc32c import crc32c
 
 from ...proto.identifiers import Offset
+from ...proto.value import Value
 from .errors import CorruptFileError
 
 NO_EPOCH: Final = -1
@@ -30,14 +31,17 @@ _BATCH: Final = struct.Struct(">iqiq")
 _FORGOTTEN: Final = -1  # in place of a number of batches; an earlier version of this code skips it
 
 
-class ProducedBatch(NamedTuple):
+class ProducedBatch(Value):
     """A batch that was appended."""
 
-    first_sequence: int
-    last_sequence: int
-    first_offset: int
-    last_offset: int
-    timestamp_ms: int
+    def __init__(
+        self, first_sequence: int, last_sequence: int, first_offset: int, last_offset: int, timestamp_ms: int
+    ) -> None:
+        self.first_sequence: Final = first_sequence
+        self.last_sequence: Final = last_sequence
+        self.first_offset: Final = first_offset
+        self.last_offset: Final = last_offset
+        self.timestamp_ms: Final = timestamp_ms
 
 
 class ProducerEntry:

@@ -72,8 +72,8 @@ class MetadataFollower:
         self._position = MetadataPosition()  # of _replayed
         self._broker_id = broker_id
         self._cluster_id = cluster_id
-        self._replayed = MetadataImage.empty()  # ahead of _applied while the broker applies an image
-        self._applied = self._replayed
+        self._replayed = MetadataImage.empty()  # ahead of `image` while the broker applies an image
+        self.image = self._replayed  # the latest that the broker has applied
         self._snapshot: MetadataImage | None = None  # the snapshot that is being received
         self._partial: MetadataImage | None = None  # ends within a command whose rest is being received
         self._listeners: list[Callable[[MetadataImage], None]] = []
@@ -81,11 +81,6 @@ class MetadataFollower:
         self._applied_more = asyncio.Event()
         self._act_from = 0
         self._task: asyncio.Task[None] | None = None
-
-    @property
-    def image(self) -> MetadataImage:
-        """The latest image that the broker has applied."""
-        return self._applied
 
     def add_listener(self, listener: Callable[[MetadataImage], None]) -> None:
         """Has `listener(image)` called each time the broker has applied an image."""
@@ -105,7 +100,7 @@ class MetadataFollower:
         """Returns True once the broker has applied every record below `end_offset`, or False if that takes longer."""
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                while self._applied.end_offset < end_offset:
+                while self.image.end_offset < end_offset:
                     await self._applied_more.wait()
         except TimeoutError:
             return False
@@ -118,18 +113,18 @@ class MetadataFollower:
                 group.create_task(self._apply())
         except ExceptionGroup as errors:
             for error in errors.exceptions:
-                logger.error("metadata_follower_failed end_offset=%d", self._applied.end_offset, exc_info=error)
+                logger.error("metadata_follower_failed end_offset=%d", self.image.end_offset, exc_info=error)
             self._on_fatal(errors.exceptions[0])
 
     async def _apply(self) -> None:
         while True:
-            old, new = self._applied, self._replayed
+            old, new = self.image, self._replayed
             if new is old or new.end_offset < self._act_from or self._is_refused(new):
                 await self._replayed_more.wait()
                 continue
             self._before_image(new, self._position)
             await self._on_image(old, new)
-            self._applied = new
+            self.image = new
             self._applied_more.set()
             self._applied_more.clear()
             for listener in self._listeners:

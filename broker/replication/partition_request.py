@@ -1,7 +1,7 @@
 """Requests to the replicas of this broker, and their outcomes, for one partition each. The protocol does not matter.
 
-In an outcome with an error, numbers without a meaning are None. Types of which every request makes some are named
-tuples, which take a third of the time of a frozen dataclass. Pure.
+In an outcome with an error, numbers without a meaning are None. Types of which every request makes some are no frozen
+dataclasses, which take three times as long to make. Pure.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from ...cluster.confirmed_clock import clock_doubt
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
+from ...proto.value import Value
 from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
@@ -33,29 +34,49 @@ EARLIEST_PENDING_UPLOAD_TIMESTAMP: Final = -6
 (KIP-405)."""
 
 
-class PartitionProduce(NamedTuple):
+class PartitionProduce(Value):
     """Asks to append `records`, exactly one record batch. A writable memoryview may be patched in place."""
 
-    topic: str
-    topic_id: TopicId | None  # None: any topic that has the name now
-    partition: int
-    current_leader_epoch: LeaderEpoch | None  # None: not checked
-    records: Buffer
-    is_own_state: bool = False  # a coordinator's: it may use the space that clients may not
-    start: int | None = None  # where the view `records` begins in its bytearray, if known: it is then read there
+    def __init__(
+        self,
+        topic: str,
+        topic_id: TopicId | None,
+        partition: int,
+        current_leader_epoch: LeaderEpoch | None,
+        records: Buffer,
+        is_own_state: bool = False,
+        start: int | None = None,
+    ) -> None:
+        self.topic: Final = topic
+        self.topic_id: Final = topic_id  # None: any topic that has the name now
+        self.partition: Final = partition
+        self.current_leader_epoch: Final = current_leader_epoch  # None: not checked
+        self.records: Final = records
+        self.is_own_state: Final = is_own_state  # a coordinator's: it may use the space that clients may not
+        self.start: Final = start  # where the view `records` begins in its bytearray, if known: it is then read there
 
 
-class ProduceOutcome(NamedTuple):
+class ProduceOutcome(Value):
     """After REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, it is unknown if the batch will stay (rule 16)."""
 
-    error: ErrorCode
-    message: str = ""
-    base_offset: Offset | None = None
-    log_append_time_ms: int | None = None  # None: records keep the producer's timestamps
-    log_start_offset: Offset | None = None
-    # The index and the error of each invalid record (KIP-467). Empty if the whole batch is invalid.
-    record_errors: tuple[tuple[int, str], ...] = ()
-    is_divisible: bool = False  # the batch is too large, but has more than one record
+    def __init__(
+        self,
+        error: ErrorCode,
+        message: str = "",
+        base_offset: Offset | None = None,
+        log_append_time_ms: int | None = None,
+        log_start_offset: Offset | None = None,
+        record_errors: tuple[tuple[int, str], ...] = (),
+        is_divisible: bool = False,
+    ) -> None:
+        self.error: Final = error
+        self.message: Final = message
+        self.base_offset: Final = base_offset
+        self.log_append_time_ms: Final = log_append_time_ms  # None: records keep the producer's timestamps
+        self.log_start_offset: Final = log_start_offset
+        # The index and the error of each invalid record (KIP-467). Empty if the whole batch is invalid.
+        self.record_errors: Final = record_errors
+        self.is_divisible: Final = is_divisible  # the batch is too large, but has more than one record
 
 
 def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:

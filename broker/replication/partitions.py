@@ -708,7 +708,7 @@ class Partitions:
         partition = self.by_name.get((topic, number))
         if partition is None:
             return self.why_absent(topic, topic_id, number)
-        if topic_id is not None and topic_id != partition.topic_id_partition.topic_id:
+        if topic_id is not None and topic_id.int != partition.topic_id_partition.topic_id.int:
             return self.why_absent(topic, topic_id, number)
         if current_leader_epoch is not None and partition.leader_epoch is not None:
             if current_leader_epoch < partition.leader_epoch:

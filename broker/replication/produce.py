@@ -167,7 +167,7 @@ class Appender:
         found = self._partitions.leading(
             request.topic, request.topic_id, request.partition, request.current_leader_epoch
         )
-        if isinstance(found, ErrorCode):
+        if not isinstance(found, tuple):
             return self._refuse(request, found, found.message, now_ms), None, None
         partition, leader = found
         state = leader.state

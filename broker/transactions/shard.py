@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
 from ...proto.records.transaction_marker import TransactionMarker
-from ..coordination.shard import Entry, Shard, ShardContext
+from ..coordination.entry import Entry
+from ..coordination.shard import Shard, ShardContext
 from ..coordination.state_log import StateLog
 from ..replication.transactions.verification import AddedPartition
 from .decisions import TransactionContext

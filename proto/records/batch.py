@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from crc32c import crc32c
 
@@ -26,15 +26,17 @@ from ..errors import (
     UnsupportedForMessageFormatError,
 )
 from ..kafka_types import Buffer as Buffer  # re-exported for the modules that read batches
+from ..value import Value
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 _PREFIX: Final = struct.Struct(">qi")
-_OFFSET_AND_LENGTH_AND_EPOCH: Final = struct.Struct(">qii")
+_OFFSET: Final = struct.Struct(">q")
+_EPOCH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")
 _ATTRIBUTES: Final = struct.Struct(">h")
 _TIMESTAMP: Final = struct.Struct(">q")
 
-HEADER_SIZE: Final = _HEADER.size  # 61
+HEADER_SIZE: Final = 61
 LENGTH_OVERHEAD: Final = 12
 """The batch length does not count this many bytes at the start."""
 MAGIC_V2: Final = 2
@@ -53,22 +55,38 @@ DELETE_HORIZON_FLAG: Final = 0x40
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
-class RecordBatchHeader(NamedTuple):
+class RecordBatchHeader(Value):
     """The header's fields, with the same values as in the bytes (-1 for "none")."""
 
-    base_offset: int
-    batch_length: int
-    partition_leader_epoch: int
-    magic: int
-    crc: int
-    attributes: int
-    last_offset_delta: int
-    base_timestamp: int
-    max_timestamp: int
-    producer_id: int
-    producer_epoch: int
-    base_sequence: int
-    record_count: int
+    def __init__(
+        self,
+        base_offset: int,
+        batch_length: int,
+        partition_leader_epoch: int,
+        magic: int,
+        crc: int,
+        attributes: int,
+        last_offset_delta: int,
+        base_timestamp: int,
+        max_timestamp: int,
+        producer_id: int,
+        producer_epoch: int,
+        base_sequence: int,
+        record_count: int,
+    ) -> None:
+        self.base_offset: Final = base_offset
+        self.batch_length: Final = batch_length
+        self.partition_leader_epoch: Final = partition_leader_epoch
+        self.magic: Final = magic
+        self.crc: Final = crc
+        self.attributes: Final = attributes
+        self.last_offset_delta: Final = last_offset_delta
+        self.base_timestamp: Final = base_timestamp
+        self.max_timestamp: Final = max_timestamp
+        self.producer_id: Final = producer_id
+        self.producer_epoch: Final = producer_epoch
+        self.base_sequence: Final = base_sequence
+        self.record_count: Final = record_count
 
     @property
     def size_bytes(self) -> int:
@@ -116,7 +134,13 @@ def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
         raise CorruptRecordError(
             f"a record batch has a header of {HEADER_SIZE} bytes, but only {len(buffer) - position} are left"
         )
-    return RecordBatchHeader._make(_HEADER.unpack_from(buffer, position))
+    # By names, because compiled code would pass `*fields` through the interpreter's way of calling.
+    offset, length, epoch, magic, crc, flags, delta, base_ms, max_ms, producer, producer_epoch, sequence, count = (
+        _HEADER.unpack_from(buffer, position)
+    )
+    return RecordBatchHeader(
+        offset, length, epoch, magic, crc, flags, delta, base_ms, max_ms, producer, producer_epoch, sequence, count
+    )
 
 
 def check_batch(buffer: Buffer, position: int = 0, *, size_bytes_max: int | None = None) -> RecordBatchHeader:
@@ -197,9 +221,17 @@ def batches(buffer: Buffer, position: int = 0) -> Iterator[tuple[int, RecordBatc
 
 def filler(first_offset: int, end_offset: int, leader_epoch: int) -> bytes:
     """A batch without records that stands for these offsets, like those that compaction leaves."""
-    length, delta = HEADER_SIZE - LENGTH_OVERHEAD, end_offset - first_offset - 1
-    batch = bytearray(_HEADER.pack(first_offset, length, leader_epoch, MAGIC_V2, 0, 0, delta, -1, -1, -1, -1, -1, 0))
-    _CRC.pack_into(batch, _CRC_OFFSET, crc32c(batch[_CRC_START:]))
+    delta = end_offset - first_offset - 1
+    header = RecordBatchHeader(first_offset, 0, leader_epoch, MAGIC_V2, 0, 0, delta, -1, -1, -1, -1, -1, 0)
+    return signed_batch(header, b"")
+
+
+def signed_batch(header: RecordBatchHeader, records: bytes) -> bytes:
+    """The batch with this header and these records, with the right length and CRC."""
+    length = HEADER_SIZE - LENGTH_OVERHEAD + len(records)
+    batch = bytearray(_HEADER.pack(*header.replace(batch_length=length).as_dict().values()))
+    batch += records
+    _CRC.pack_into(batch, _CRC_OFFSET, crc32c(memoryview(batch)[_CRC_START:]))
     return bytes(batch)
 
 
@@ -207,9 +239,8 @@ def set_offset_and_epoch(
     buffer: bytearray | memoryview, base_offset: int, leader_epoch: int, position: int = 0
 ) -> None:
     """Writes the fields that the leader sets: base offset and partition leader epoch. The CRC does not cover them."""
-    _OFFSET_AND_LENGTH_AND_EPOCH.pack_into(
-        buffer, position, base_offset, _PREFIX.unpack_from(buffer, position)[1], leader_epoch
-    )
+    _OFFSET.pack_into(buffer, position, base_offset)
+    _EPOCH.pack_into(buffer, position + LENGTH_OVERHEAD, leader_epoch)
 
 
 def set_log_append_time(buffer: bytearray | memoryview, timestamp_ms: int, position: int = 0) -> None:

@@ -21,7 +21,7 @@ from uuid import UUID
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import MAX_TOPIC_NAME_LENGTH
-from ....proto.kafka_types import NO_TAGS, ClientLimit, WireError, WireReader, WireWriter, uvarint
+from ....proto.kafka_types import NO_TAGS, ClientLimit, WireError, WireReader, WireWriter, uuid_of, uvarint
 from ....proto.records.batch import (
     COMPRESSION_MASK,
     COMPRESSION_NAMES,
@@ -110,6 +110,8 @@ def read_request(frame: bytearray, position: int, version: int, client_limit: Cl
 
 def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch | None:
     """Decodes a flexible request with one batch in a third of the time. Returns None for any other request."""
+    length: int  # compiled code calculates faster with numbers whose type it knows
+    size: int
     try:
         length, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
         transactional_id = None
@@ -122,7 +124,7 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch |
         position += _BEGIN.size
         name, topic_id = "", None
         if version >= TOPIC_IDS:
-            topic_id = UUID(bytes=bytes(frame[position : position + 16]))
+            topic_id = uuid_of(bytes(frame[position : position + 16]))
             position += 16
             if not topic_id.int:
                 return None

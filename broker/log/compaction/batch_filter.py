@@ -14,28 +14,21 @@ transactions.
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
-
-from crc32c import crc32c
 
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     HEADER_SIZE,
-    LENGTH_OVERHEAD,
     LOG_APPEND_TIME_FLAG,
     RecordBatchHeader,
+    signed_batch,
 )
 from ....proto.records.codec import compress, keys_of
 from ....proto.records.compression import records_of
 from ....proto.records.scan import scan_records, timestamp_delta_at, with_base_timestamp_moved
 from .offset_map import OffsetMap
 
-_HEADER: Final = struct.Struct(">qiibIhiqqqhii")
-_CRC: Final = struct.Struct(">I")
-_CRC_OFFSET: Final = 17
-_CRC_START: Final = 21
 _KEPT_FLAGS: Final = 0x38  # timestamp type, transactional, control
 _INT64_MAX: Final = 2**63 - 1
 
@@ -182,8 +175,8 @@ def _rewritten(header: RecordBatchHeader, records: bytes, kept: bytearray, new_h
     if header.compression:
         data = compress(data, header.compression)
     horizon_flag = 0 if new_horizon is None else DELETE_HORIZON_FLAG
-    return _signed(
-        header._replace(
+    return signed_batch(
+        header.replace(
             attributes=header.attributes | horizon_flag,
             base_timestamp=base_timestamp if new_horizon is None else new_horizon,
             max_timestamp=min(newest, _INT64_MAX),
@@ -201,12 +194,6 @@ def _places(records: bytes, kept: bytearray) -> Iterator[tuple[int, int]]:
 
 def empty_batch(header: RecordBatchHeader) -> bytes:
     """Returns the batch without records, but with offsets and producer (DefaultRecordBatch.writeEmptyHeader)."""
-    return _signed(header._replace(attributes=header.attributes & _KEPT_FLAGS, base_timestamp=-1, record_count=0), b"")
-
-
-def _signed(header: RecordBatchHeader, records: bytes) -> bytes:
-    length = HEADER_SIZE - LENGTH_OVERHEAD + len(records)
-    data = bytearray(_HEADER.pack(*header._replace(batch_length=length)))
-    data += records
-    _CRC.pack_into(data, _CRC_OFFSET, crc32c(memoryview(data)[_CRC_START:]))
-    return bytes(data)
+    return signed_batch(
+        header.replace(attributes=header.attributes & _KEPT_FLAGS, base_timestamp=-1, record_count=0), b""
+    )

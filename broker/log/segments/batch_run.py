@@ -9,11 +9,12 @@ later, but never earlier, nor past the log end.
 from __future__ import annotations
 
 import struct
-from typing import Final, NamedTuple
+from typing import Final
 
 from crc32c import crc32c
 
 from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2
+from ....proto.value import Value
 from ..epoch_cache import EpochCache
 
 # The fields that a read checks: base offset, batch length, leader epoch, magic, CRC, attributes, last offset delta.
@@ -22,14 +23,15 @@ _CRC_START: Final = 21
 _BATCH_LENGTH_MIN: Final = HEADER_SIZE - LENGTH_OVERHEAD
 
 
-class Trimmed(NamedTuple):
+class Trimmed(Value):
     """The part of a run that can be served."""
 
-    start: int  # position of the first batch that holds the wanted offset
-    end: int  # position after the last complete batch
-    next_offset: int  # offset after that batch
-    bytes_missing: int  # if the run ended within a batch: bytes needed to complete it, or its header
-    flaw: str  # the error that ended the walk at `end`, or ""
+    def __init__(self, start: int, end: int, next_offset: int, bytes_missing: int, flaw: str) -> None:
+        self.start: Final = start  # position of the first batch that holds the wanted offset
+        self.end: Final = end  # position after the last complete batch
+        self.next_offset: Final = next_offset  # offset after that batch
+        self.bytes_missing: Final = bytes_missing  # to complete the batch or the header in which the run ended
+        self.flaw: Final = flaw  # the error that ended the walk at `end`, or ""
 
 
 def trim_run(

@@ -26,8 +26,8 @@ from ....proto.records.check import RecordCheck
 from ....proto.records.compression import produced_records_of
 from ....proto.records.scan import with_offsets_in_order
 from ....proto.transport.shielding import shielded
-from .prepared_batch import READ_MAX, PreparedBatch, UnpreparedBatch, with_times
-from .record_validation import find_errors, may_be_invalid
+from .prepared_batch import READ_MAX, PreparedBatch, UnpreparedBatch, may_be_invalid, with_times
+from .record_validation import find_errors
 from .topic_compression import needs_recompression, recompress
 
 T = TypeVar("T")
@@ -113,7 +113,7 @@ class BatchPreparation:
         header, config = unprepared.header, unprepared.config
         has_codec = header.compression or needs_recompression(header, config.compression_type)
         async with self._one_at_a_time if has_codec or header.size_bytes > USUAL_BATCH_BYTES_MAX else nullcontext():
-            steps = _steps(*unprepared)
+            steps = _steps(unprepared.records, header, config, unprepared.wall_ms)
             result: Any = None
             try:
                 while is_wanted():

@@ -20,9 +20,9 @@ from .prepared_batch import (
     IS_COMPILED,
     READ_MAX,
     PreparedBatch,
+    may_be_invalid,
     with_times,
 )
-from .record_validation import may_be_invalid
 from .topic_compression import needs_recompression
 
 _COPIED_BYTES_MAX: Final = 16 * 1024

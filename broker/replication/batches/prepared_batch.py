@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from ....cluster.topic_config import NO_DECOMPRESSED_LIMIT, TopicConfig
 from ....proto.records import check as record_check
-from ....proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader, parse_header, set_create_time
+from ....proto.records.batch import (
+    DELETE_HORIZON_FLAG,
+    LOG_APPEND_TIME_FLAG,
+    Buffer,
+    RecordBatchHeader,
+    parse_header,
+    set_create_time,
+)
 from ....proto.records.check import RecordCheck
+from ....proto.value import Value
 from .topic_compression import needs_recompression
 
 IN_LINE_RECORDS_MAX: Final = 1_000
@@ -16,6 +24,7 @@ IN_LINE_BYTES_MAX: Final = 64 * 1024
 """Uncompressed size. The slowest codec needs a millisecond or two to compress this much."""
 IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
 """Decompression takes less time."""
+TIMESTAMP_MAX: Final = 2**63 - 1
 
 IS_COMPILED: Final = not str(record_check.__file__).endswith(".py")
 READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
@@ -23,25 +32,27 @@ READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
 fast (setup.py)."""
 
 
-class PreparedBatch(NamedTuple):
+class PreparedBatch(Value):
     """A batch that is ready for a topic with these settings."""
 
-    records: Buffer
-    header: RecordBatchHeader
-    config: TopicConfig
+    def __init__(self, records: Buffer, header: RecordBatchHeader, config: TopicConfig) -> None:
+        self.records: Final = records
+        self.header: Final = header
+        self.config: Final = config
 
     def suits(self, config: TopicConfig) -> bool:
         """True if the topic still has the settings that the batch was prepared for."""
         return config is self.config or _relevant(config) == _relevant(self.config)
 
 
-class UnpreparedBatch(NamedTuple):
+class UnpreparedBatch(Value):
     """A batch with a valid header that must be prepared in the background, for a topic with these settings."""
 
-    records: Buffer
-    header: RecordBatchHeader
-    config: TopicConfig
-    wall_ms: int
+    def __init__(self, records: Buffer, header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> None:
+        self.records: Final = records
+        self.header: Final = header
+        self.config: Final = config
+        self.wall_ms: Final = wall_ms
 
 
 def _relevant(config: TopicConfig) -> tuple[object, ...]:
@@ -62,6 +73,26 @@ def needs_preparation(header: RecordBatchHeader, config: TopicConfig) -> bool:
     if config.max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT and header.compression:
         return True
     return config.compacted or needs_recompression(header, config.compression_type)
+
+
+def may_be_invalid(
+    check: RecordCheck, size_bytes: int, header: RecordBatchHeader, config: TopicConfig, wall_ms: int
+) -> bool:
+    """True if some of the records, which have this size uncompressed, may be invalid. `find_errors` finds out."""
+    if size_bytes > config.max_decompressed_message_bytes and header.compression:
+        return True
+    if header.attributes & DELETE_HORIZON_FLAG or (config.compacted and not check.all_have_keys):
+        return True
+    if config.log_append_time:
+        return bool(header.attributes & LOG_APPEND_TIME_FLAG)
+    oldest, newest = header.base_timestamp + check.oldest, header.base_timestamp + check.newest
+    if oldest == newest == -1:
+        return False  # the records have no timestamps
+    return (
+        oldest < wall_ms - config.message_timestamp_before_max_ms
+        or newest > wall_ms + config.message_timestamp_after_max_ms
+        or newest > TIMESTAMP_MAX
+    )
 
 
 def with_times(

@@ -12,15 +12,14 @@ from typing import Final
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError, InvalidTimestampError, MessageSizeTooLargeError
 from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
-from ....proto.records.check import RecordCheck
 from ....proto.records.scan import read_varint, scan_records, timestamp_delta_at
+from .prepared_batch import TIMESTAMP_MAX
 
 NO_KEY: Final = "Compacted topic cannot accept message without key."
 APPEND_TIME: Final = "Producer should not set timestamp type to LogAppendTime."
 STEP_RECORDS: Final = 1_000
 """Reading this many records one by one takes a millisecond or two."""
 _ERRORS_MAX: Final = 10_000
-_TIMESTAMP_MAX: Final = 2**63 - 1
 
 RecordErrors = tuple[tuple[int, str], ...]
 """The index and the reason for each of the first ten thousand invalid records."""
@@ -46,26 +45,6 @@ class InvalidTimestampsError(InvalidTimestampError):
         self.record_errors = record_errors
 
 
-def may_be_invalid(
-    check: RecordCheck, size_bytes: int, header: RecordBatchHeader, config: TopicConfig, wall_ms: int
-) -> bool:
-    """True if some of the records, which have this size uncompressed, may be invalid. `find_errors` finds out."""
-    if size_bytes > config.max_decompressed_message_bytes and header.compression:
-        return True
-    if header.attributes & DELETE_HORIZON_FLAG or (config.compacted and not check.all_have_keys):
-        return True
-    if config.log_append_time:
-        return bool(header.attributes & LOG_APPEND_TIME_FLAG)
-    oldest, newest = header.base_timestamp + check.oldest, header.base_timestamp + check.newest
-    if oldest == newest == -1:
-        return False  # the records have no timestamps
-    return (
-        oldest < wall_ms - config.message_timestamp_before_max_ms
-        or newest > wall_ms + config.message_timestamp_after_max_ms
-        or newest > _TIMESTAMP_MAX
-    )
-
-
 def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> Iterator[None]:
     """Reads the uncompressed `records` again, in steps of a millisecond or two. They are valid if the iterator ends.
 
@@ -77,7 +56,7 @@ def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, 
     needs_key, keeps_time = config.compacted, not config.log_append_time
     sets_append_time = config.log_append_time and bool(header.attributes & LOG_APPEND_TIME_FLAG)
     oldest_ms = wall_ms - config.message_timestamp_before_max_ms
-    newest_ms = min(wall_ms + config.message_timestamp_after_max_ms, _TIMESTAMP_MAX)
+    newest_ms = min(wall_ms + config.message_timestamp_after_max_ms, TIMESTAMP_MAX)
     size_max = config.max_decompressed_message_bytes if header.compression else len(records)
     errors: list[tuple[int, str]] = []
     count = wrong_times = 0

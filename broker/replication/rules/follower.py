@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import LeaderEpoch, Offset
+from ....proto.value import Value
 
 CLOCK_TOLERANCE_MS: Final = 300_000
 """How far ahead of a follower's clock a leader's may have been when it applied retention."""
@@ -38,17 +39,26 @@ class LocalLog(Protocol):
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]: ...
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderResponse:
+class LeaderResponse(Value):
     """The leader's answer for one partition, but for the record bytes."""
 
-    leader_epoch: LeaderEpoch  # under which it was asked; the leader's own, but with an error
-    fetch_offset: Offset  # of the position that was answered
-    error: ErrorCode
-    high_watermark: Offset
-    log_start_offset: Offset
-    diverging_epoch: tuple[LeaderEpoch, Offset] | None  # largest epoch of the leader's not above ours; its end
-    has_records: bool
+    def __init__(
+        self,
+        leader_epoch: LeaderEpoch,
+        fetch_offset: Offset,
+        error: ErrorCode,
+        high_watermark: Offset,
+        log_start_offset: Offset,
+        diverging_epoch: tuple[LeaderEpoch, Offset] | None,
+        has_records: bool,
+    ) -> None:
+        self.leader_epoch: Final = leader_epoch  # under which it was asked; the leader's own, but with an error
+        self.fetch_offset: Final = fetch_offset  # of the position that was answered
+        self.error: Final = error
+        self.high_watermark: Final = high_watermark
+        self.log_start_offset: Final = log_start_offset
+        self.diverging_epoch: Final = diverging_epoch  # largest epoch of the leader's not above ours; its end
+        self.has_records: Final = has_records
 
 
 @dataclass(frozen=True, slots=True)

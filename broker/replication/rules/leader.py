@@ -23,6 +23,7 @@ from typing import Final
 
 from ....cluster.invariant import invariant
 from ....proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
+from ....proto.value import Value
 from .isr import IsrProposal, IsrResult, IsrState, Verdict
 from .offsets import UNKNOWN_OFFSET
 
@@ -30,11 +31,11 @@ _REFUSED_WAIT_MS: Final = 500
 """After the controllers refused a follower as ineligible, others may be proposed first."""
 
 
-@dataclass(frozen=True, slots=True)
-class HighWatermarkAdvanced:
+class HighWatermarkAdvanced(Value):
     """Everything below is committed: answer the requests that waited for it."""
 
-    high_watermark: Offset
+    def __init__(self, high_watermark: Offset) -> None:
+        self.high_watermark: Final = high_watermark
 
 
 @dataclass(frozen=True, slots=True)

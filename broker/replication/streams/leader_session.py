@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from ....cluster.clock import Clock
 from ....proto.errors import ErrorCode, KafkaStorageError, OffsetOutOfRangeError
@@ -32,6 +32,7 @@ from ....proto.replication_pb2 import (
     ReplicaPartitionData,
     ReplicaPosition,
 )
+from ....proto.value import Value
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 
@@ -48,8 +49,9 @@ PARTITION_BYTES_MAX: Final = 1024 * 1024
 HIGH_WATERMARK_DELAY_MS: Final = 500
 """How long a high watermark waits for records to go with. A message for it alone costs as much as one with records. In
 Kafka, followers learn of it as late."""
-SMALL_BYTES: Final = 16 * 1024
-"""The follower must answer a message with no more records than this before it gets the next one."""
+SMALL_BYTES: Final = 256 * 1024
+"""The follower must answer a message with no more records than this before it gets the next one. A message and its
+answer cost about as much as this many bytes of records do."""
 RESPONSE_MS_MAX: Final = 50
 """But no longer than this: the follower may have a problem with one partition, and others must not wait for it."""
 AHEAD_POSITIONS_MAX: Final = 10_000
@@ -60,22 +62,38 @@ PROMPT_DELAY_MS: Final = 50
 """The same for log start offsets, and for high watermarks if consumers read from followers."""
 
 
-class Position(NamedTuple):
+class Position(Value):
     """Where the follower stands in one partition, and what it knows."""
 
-    leader_epoch: int
-    fetch_offset: Offset
-    last_fetched_epoch: LeaderEpoch | None
-    high_watermark: int
-    log_start_offset: int
-    cleaned_by: int = 0
-    cleaned_by_epoch: LeaderEpoch = LeaderEpoch(0)
-    confirmed_round: int = 0
-    throttled: bool = False
-    clean_below: int = 0
-    copies_anew: bool = False
-    has_lost_start: bool = False
-    log_start_only: bool = False
+    def __init__(
+        self,
+        leader_epoch: int,
+        fetch_offset: Offset,
+        last_fetched_epoch: LeaderEpoch | None,
+        high_watermark: int,
+        log_start_offset: int,
+        cleaned_by: int = 0,
+        cleaned_by_epoch: int = 0,
+        confirmed_round: int = 0,
+        throttled: bool = False,
+        clean_below: int = 0,
+        copies_anew: bool = False,
+        has_lost_start: bool = False,
+        log_start_only: bool = False,
+    ) -> None:
+        self.leader_epoch: Final = leader_epoch
+        self.fetch_offset: Final = fetch_offset
+        self.last_fetched_epoch: Final = last_fetched_epoch
+        self.high_watermark: Final = high_watermark
+        self.log_start_offset: Final = log_start_offset
+        self.cleaned_by: Final = cleaned_by
+        self.cleaned_by_epoch: Final = cleaned_by_epoch
+        self.confirmed_round: Final = confirmed_round
+        self.throttled: Final = throttled
+        self.clean_below: Final = clean_below
+        self.copies_anew: Final = copies_anew
+        self.has_lost_start: Final = has_lost_start
+        self.log_start_only: Final = log_start_only
 
 
 class _State(Enum):
@@ -165,7 +183,7 @@ class LeaderSession:
             asked.high_watermark,
             asked.log_start_offset,
             asked.cleaned_by,
-            LeaderEpoch(asked.cleaned_by_epoch),
+            asked.cleaned_by_epoch,
             asked.confirmed_round,
             asked.throttled,
             asked.clean_below,
@@ -512,7 +530,7 @@ def _error_or_divergence(
         if position.cleaned_by > position.fetch_offset:
             # It lacks records for the sake of others that it would have copied next: an unclean election may have taken
             # these from this log. It must not be counted as in sync up to here: so it is told where the log went apart.
-            epoch, end_offset = log.end_offset_for_epoch(position.cleaned_by_epoch)
+            epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(position.cleaned_by_epoch))
             if epoch is not None and (epoch < position.cleaned_by_epoch or end_offset < position.cleaned_by):
                 return EpochEndOffset(epoch=epoch, end_offset=end_offset)
     return ErrorCode.OFFSET_OUT_OF_RANGE if position.fetch_offset > log.log_end_offset else None

@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-BUCKETS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_SHORTEST_S: Final = 0.0005  # enough for most requests
+BUCKETS_S: Final = (_SHORTEST_S, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper limits, in seconds."""
 
 _SAMPLES_A_PIECE: Final = 100
@@ -91,7 +92,7 @@ class Histogram:
         self.total_s = 0.0
 
     def observe(self, duration_s: float) -> None:
-        self._counts[bisect_left(BUCKETS_S, duration_s)] += 1
+        self._counts[0 if duration_s <= _SHORTEST_S else bisect_left(BUCKETS_S, duration_s)] += 1
         self.total_s += duration_s
 
     @property

@@ -60,7 +60,7 @@ class TransactionEars:
         if appended.duplicate:
             return appended
         if view is not None:
-            self._logs.appended(self._name(log), view, header._replace(base_offset=int(appended.base_offset)))
+            self._logs.appended(self._name(log), view, header.replace(base_offset=int(appended.base_offset)))
         if is_state:
             is_deposed = self._note_writer(log, named["leader_epoch"])
             for record in read_batch(bytes(batch)):
@@ -86,7 +86,7 @@ class TransactionEars:
         is_open = marker.producer_id in view.open
         appended = mark(log, marker, transaction_version, **named)
         if not appended.duplicate:
-            header = _NO_HEADER._replace(
+            header = _NO_HEADER.replace(
                 base_offset=int(appended.base_offset),
                 producer_id=marker.producer_id,
                 producer_epoch=marker.producer_epoch,

@@ -19,7 +19,7 @@ REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS
 
 def header(sequence: int, *, epoch: int = 0, producer_id: int = 7) -> RecordBatchHeader:
     plain = parse_header(record_batch(producer_id=producer_id, producer_epoch=epoch, base_sequence=0))
-    return plain._replace(base_sequence=sequence)
+    return plain.replace(base_sequence=sequence)
 
 
 class Waiting:

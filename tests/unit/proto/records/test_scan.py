@@ -112,7 +112,7 @@ def test_keys_are_read_without_the_headers_where_these_would_fill_the_memory() -
     count = 600_000
     body = b"\0\0\0" + write_varint(1) + b"k" + write_varint(-1) + write_varint(count) + b"\0\1" * count
     records = write_varint(len(body)) + body
-    header = parse_header(bytes(build_batch(_one_record(), 0)))._replace(record_count=1)
+    header = parse_header(bytes(build_batch(_one_record(), 0))).replace(record_count=1)
     batch = bytes(HEADER_SIZE) + records
     tracemalloc.start()
     try:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from klamm.proto.records.batch import CONTROL_FLAG, HEADER_SIZE, check_batch, parse_header
+from klamm.proto.records.batch import CONTROL_FLAG, HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.scan import with_base_timestamp_moved
 from klamm.proto.records.transaction_marker import MARKER_BYTES_MAX, TransactionMarker, encode_marker, read_marker
@@ -18,8 +18,7 @@ def test_the_bytes_are_those_of_kafka() -> None:
     """From `MemoryRecords.withEndTransactionMarker` of Apache Kafka 4.3."""
     batch = encode_marker(MARKER, 1_000)
     header = check_batch(batch)
-    assert header[:4] == (0, len(batch) - 12, -1, 2)
-    assert header[5:] == (0x30, 0, 1_000, 1_000, 7, 3, -1, 1)
+    assert header == RecordBatchHeader(0, len(batch) - 12, -1, 2, header.crc, 0x30, 0, 1_000, 1_000, 7, 3, -1, 1)
     key, value = b"\x00\x00\x00\x01", b"\x00\x00\x00\x00\x00\x09"
     assert bytes(batch[HEADER_SIZE:]) == b"\x20\x00\x00\x00\x08" + key + b"\x0c" + value + b"\x00"
     (record,) = read_batch(bytes(batch))
@@ -50,9 +49,9 @@ def test_a_marker_comes_back_even_if_compaction_has_moved_its_time(marker: Trans
 def test_other_batches_hold_no_marker() -> None:
     batch = encode_marker(MARKER, 1_000)
     header = parse_header(batch)
-    assert read_marker(batch[:HEADER_SIZE], header._replace(record_count=0)) is None  # compaction has emptied it
-    assert read_marker(batch, header._replace(attributes=CONTROL_FLAG)) is None
-    assert read_marker(batch, header._replace(attributes=0)) is None
+    assert read_marker(batch[:HEADER_SIZE], header.replace(record_count=0)) is None  # compaction has emptied it
+    assert read_marker(batch, header.replace(attributes=CONTROL_FLAG)) is None
+    assert read_marker(batch, header.replace(attributes=0)) is None
     batch[HEADER_SIZE + 8] = 4  # the type of a control record of Kafka's Raft log
     assert read_marker(batch, header) is None
 

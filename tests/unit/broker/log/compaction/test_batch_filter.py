@@ -143,7 +143,7 @@ def test_of_a_compressed_batch_with_a_horizon_an_empty_one_keeps_neither() -> No
 
 def test_control_batches_stay() -> None:
     batch = bytearray(keyed_batch([(b"a", b"1")]))
-    header = parse_header(batch)._replace(attributes=CONTROL_FLAG)
+    header = parse_header(batch).replace(attributes=CONTROL_FLAG)
     assert filter_batch(bytes(batch), header, rules({b"a": 9})).data == batch
 
 

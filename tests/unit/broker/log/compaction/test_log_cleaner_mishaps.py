@@ -19,13 +19,12 @@ from harness.keyed_logs import (
     run_in_line,
     table,
 )
-from klamm.broker.log.compaction.batch_filter import _signed
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.compaction.offset_map import OffsetMap
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
-from klamm.proto.records.batch import HEADER_SIZE, parse_header
+from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
 
 DAY_MS = 86_400_000
 
@@ -161,7 +160,7 @@ def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
     disk = CleanedDisk()
     plain = keyed_batch([(b"a", b"1"), (b"b", b"2")])
     header = parse_header(plain)
-    late = _signed(header._replace(base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
+    late = signed_batch(header.replace(base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
     disk.log.append_as_leader(bytearray(late), leader_epoch=LeaderEpoch(0), now_ms=0)
     append_keyed(disk.log, (b"a", b"newer"))
     disk.log._roll(disk.log.log_end_offset, 0)

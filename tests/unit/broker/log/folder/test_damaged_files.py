@@ -106,7 +106,7 @@ def served(manager: LogManager) -> list[object]:
         seen += [[segment.largest for segment in log.segments]]
         seen += [
             [
-                (each, [batch[:4] for batch in log.producer_states.get(each).batches])
+                (each, [batch.replace(timestamp_ms=0) for batch in log.producer_states.get(each).batches])
                 for each in sorted(log.producer_states)
             ]
         ]  # type: ignore[union-attr]

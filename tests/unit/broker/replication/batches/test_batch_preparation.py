@@ -116,7 +116,7 @@ def test_what_cannot_be_taken_is_refused_alike(
         batch[damage[0]] = damage[1]
     unprepared = UnpreparedBatch(bytes(batch), header, COMPACTED, NOW_MS)
     with pytest.raises(error) as at_once:
-        prepare(*unprepared)
+        prepare(**unprepared.as_dict())
     with pytest.raises(error) as aside:
         asyncio.run(BatchPreparation().prepare(unprepared))
     assert str(aside.value) == str(at_once.value)
@@ -128,9 +128,9 @@ def test_offsets_inside_a_batch_count_up(count: int, config: TopicConfig) -> Non
     records = b"".join(record(0, value=b"%d" % number) for number in range(count))
     data = batch_of(records, count)
     unprepared = UnpreparedBatch(data, check_batch(data), config, NOW_MS)
-    in_line = prepare_in_line(*unprepared)
+    in_line = prepare_in_line(**unprepared.as_dict())
     assert (in_line is not None) == (count == 3)
-    for prepared in (in_line or prepare(*unprepared), asyncio.run(BatchPreparation().prepare(unprepared))):
+    for prepared in (in_line or prepare(**unprepared.as_dict()), asyncio.run(BatchPreparation().prepare(unprepared))):
         written = bytes(prepared.records)
         assert check_batch(written) == prepared.header
         assert prepared.header.compression == (1 if config is GZIP else 0)
@@ -173,9 +173,9 @@ def test_the_largest_timestamp_is_that_of_the_records(count: int, config: TopicC
     values = [b"x" * (number % 3) for number in range(count)]
     batch = lying_batch(values, timestamps=times, compression=compression, max_timestamp=times[-1])
     unprepared = UnpreparedBatch(batch, check_batch(batch), config, NOW_MS)
-    in_line = prepare_in_line(*unprepared)
+    in_line = prepare_in_line(**unprepared.as_dict())
     assert (in_line is not None) == (count == 3)
-    for prepared in (in_line or prepare(*unprepared), asyncio.run(BatchPreparation().prepare(unprepared))):
+    for prepared in (in_line or prepare(**unprepared.as_dict()), asyncio.run(BatchPreparation().prepare(unprepared))):
         written = bytes(prepared.records)
         assert check_batch(written) == prepared.header
         assert prepared.header.max_timestamp == 9_000

@@ -22,7 +22,7 @@ def test_records_stay_and_the_codec_is_the_topics(number: int, wanted: str) -> N
     written = bytes(recompress(batch, header, wanted))
     after = check_batch(written)
     assert TYPES[after.compression] == wanted
-    assert after[6:] == header[6:]  # deltas, times, producer, sequence and count
+    assert after.replace(batch_length=header.batch_length, crc=header.crc, attributes=header.attributes) == header
     assert [(r.offset, r.timestamp, r.key, r.value) for r in read_batch(written)] == [
         (r.offset, r.timestamp, r.key, r.value) for r in read_batch(batch)
     ]

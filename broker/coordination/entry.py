@@ -1,0 +1,29 @@
+"""One key of a coordinator's shard. It is a module of its own because it extends a class of the compiled build."""
+
+from __future__ import annotations
+
+from typing import Generic, Protocol, TypeVar
+
+from ...proto.identifiers import Offset
+from ..replication.purgatory import Waiting
+from .effects import StateMachine
+
+M = TypeVar("M", bound=StateMachine)
+
+
+class _Shard(Protocol[M]):
+    def tick(self, entry: Entry[M]) -> None: ...
+
+
+class Entry(Waiting, Generic[M]):
+    """One key of a shard. In the timer it stands for the next deadline of its state machine."""
+
+    __slots__ = ("deadline_ms", "key", "last_end_offset", "machine", "shard")
+
+    def __init__(self, shard: _Shard[M], key: str, machine: M) -> None:
+        super().__init__()
+        self.shard = shard
+        self.key = key
+        self.machine = machine
+        self.deadline_ms: int | None = None  # as the timer knows it
+        self.last_end_offset = Offset(0)  # of the last batch that the state machine appended
