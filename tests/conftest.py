@@ -14,12 +14,10 @@ from typing import Any
 import pytest
 import typer.main
 from hypothesis import settings
-from klamm.client.produce import producer_core
 from klamm.deploy.machine.launcher import LAUNCHER
+from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
-IS_COMPILED = not str(producer_core.__file__).endswith(".py")
-"""True where `make test-compiled` runs the tests."""
 
 settings.register_profile("klamm", deadline=None)  # how long an example takes is the machine's affair
 settings.load_profile("klamm")

@@ -1,7 +1,7 @@
 """How the process of a broker, a controller or a combined node starts and ends.
 
-It prints one line on stdout when it serves, `READY node=broker-1 pid=... grpc=host:port ... version=...`. Its log goes
-to stderr.
+It prints one line on stdout when it serves, `READY node=broker-1 pid=... grpc=host:port ... version=... build=...`.
+Its log goes to stderr.
 SIGTERM and SIGINT stop it in order. SIGHUP makes it look at once for new certificates. SIGUSR1 logs how many tasks and
 objects it holds. If the nodes talk through sockets on one machine, SIGUSR2 closes its connections to the others.
 
@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
 from ... import __version__
+from ...proto.build_info import BUILD, VERSION_LINE
 from ...proto.errors import KafkaConfigurationError
 from ...proto.transport.local_sockets import close_connections_to_nodes
 from ...proto.transport.node_network import NodeNetwork
@@ -44,6 +45,7 @@ NEEDS_A_HUMAN: Final = 2
 _LOOK_SECONDS: Final = 0.05
 _TASK_OF_A_CALL: Final = "_schedule_rpc_coro"
 _CALLS_END_S_MAX: Final = 1.0
+_VERSION_FIELDS: Final = f"version={__version__} build={BUILD}"
 
 
 class Node(Monitored, Protocol):
@@ -101,7 +103,7 @@ def argument_parser(program: str, description: str) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=f"python -m {program}", description=description)
     parser.add_argument("--config", required=True, type=Path, metavar="F", help="the configuration file")
     parser.add_argument("--log-level", default="INFO", choices=("DEBUG", "INFO", "WARNING", "ERROR"))
-    parser.add_argument("--version", action="version", version=f"klamm {__version__}")
+    parser.add_argument("--version", action="version", version=VERSION_LINE)
     return parser
 
 
@@ -122,7 +124,7 @@ def run_process(
         print(f"{role}: {given.config}: {error}", file=sys.stderr)
         return NEEDS_A_HUMAN
     log_to_stderr(f"{role}-{config.node_id}", given.log_level)
-    logger.info("node_starting version=%s python=%s config=%s", __version__, platform.python_version(), given.config)
+    logger.info("node_starting %s python=%s config=%s", _VERSION_FIELDS, platform.python_version(), given.config)
     for remark in config.remarks:
         logger.warning("%s: %s", given.config, remark)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # the node reports broken connections itself
@@ -180,7 +182,7 @@ async def serve(
         addresses = await node.start_or_stop()
         if addresses is not None:
             http = f" http={monitor.address}" if monitor.address else ""
-            report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} version={__version__}")
+            report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:
                 tasks.append(loop.create_task(_call_when_ready(node, on_ready), name="call-when-ready"))
             await node.wait_for_stop()

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from ... import __version__
+from ...proto.build_info import VERSION_LINE
 from ..machine.errors import DeployError
 from ..terminal.output import describe_os_error, say
 from .commands import CommandLineError, Commands, LazyCommand
@@ -98,14 +98,14 @@ def main() -> None:
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        print(f"klamm {__version__}")
+        print(VERSION_LINE)
         raise typer.Exit
 
 
 @app.callback()
 def klamm(
     version: Annotated[
-        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version and exit.")
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version and the build.")
     ] = False,
 ) -> None:
     """Start and manage a Klamm cluster on this machine, and administer, read and write any cluster."""

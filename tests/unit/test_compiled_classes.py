@@ -7,11 +7,11 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from klamm.client.produce import producer_core
+from klamm.proto.build_info import IS_COMPILED
 
-IS_COMPILED = "__mypyc_attrs__"
+MYPYC_MARK = "__mypyc_attrs__"
 
-pytestmark = pytest.mark.skipif(str(producer_core.__file__).endswith(".py"), reason="nothing is compiled here")
+pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="nothing is compiled here")
 
 
 def classes() -> Iterator[type]:
@@ -26,11 +26,11 @@ def classes() -> Iterator[type]:
 
 def test_no_compiled_class_extends_an_interpreted_one_that_has_fields() -> None:
     """mypyc 2.5 would put the fields of both at the same place in memory."""
-    compiled = [each for each in classes() if IS_COMPILED in vars(each)]
+    compiled = [each for each in classes() if MYPYC_MARK in vars(each)]
     assert len(compiled) > 10
     for found in compiled:
         for base in found.__mro__[1:-1]:
-            if IS_COMPILED not in vars(base) and base.__module__ != "builtins":
+            if MYPYC_MARK not in vars(base) and base.__module__ != "builtins":
                 assert base.__base__ is not None
                 assert base.__basicsize__ == base.__base__.__basicsize__, (found, base)
 
@@ -38,4 +38,4 @@ def test_no_compiled_class_extends_an_interpreted_one_that_has_fields() -> None:
 def test_no_interpreted_class_extends_a_compiled_one() -> None:
     """There could be no objects of it."""
     for found in classes():
-        assert IS_COMPILED in vars(found) or not any(IS_COMPILED in vars(base) for base in found.__mro__), found
+        assert MYPYC_MARK in vars(found) or not any(MYPYC_MARK in vars(base) for base in found.__mro__), found

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from .... import __version__
+from ....proto.build_info import BUILD
 from ....proto.transport.local_sockets import open_descriptors
 from ....proto.transport.tls.certificates import expiry_times
 from .metrics import Family, Sample, counter, gauge, label
@@ -40,8 +41,8 @@ class ProcessMetrics:
 
         usage = resource.getrusage(resource.RUSAGE_SELF)
         memory = psutil.Process().memory_info()
-        version = f"{label('version', __version__)},{label('python', platform.python_version())}"
-        yield gauge("klamm_build_info", "The version of Klamm. Always 1.", Sample(1, version))
+        labels = (label("version", __version__), label("build", BUILD), label("python", platform.python_version()))
+        yield gauge("klamm_build_info", "The version and the build of Klamm. Always 1.", Sample(1, ",".join(labels)))
         yield counter("process_cpu_seconds_total", "Processor time of the node.", usage.ru_utime + usage.ru_stime)
         yield gauge("process_resident_memory_bytes", "Memory of the node.", memory.rss)
         yield gauge("process_virtual_memory_bytes", "Address space of the node.", memory.vms)

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 from klamm import __version__
+from klamm.proto.build_info import BUILD, VERSION_LINE
 
 NODE = """
 import argparse, asyncio, sys
@@ -38,10 +39,10 @@ def _run(*arguments: str) -> subprocess.CompletedProcess[str]:
 def test_ready_line_and_log_tell_the_version(tmp_path: Path) -> None:
     done = _run("--config", str(tmp_path / "broker.properties"))
     assert done.stdout.startswith("READY node=broker-2 pid=")
-    assert done.stdout.endswith(f" grpc=127.0.0.1:9192 version={__version__}\n")
+    assert done.stdout.endswith(f" grpc=127.0.0.1:9192 version={__version__} build={BUILD}\n")
     first = done.stderr.splitlines()[0]
-    assert "node=broker-2" in first and f"version={__version__} " in first
+    assert "node=broker-2" in first and f"version={__version__} build={BUILD} " in first
 
 
 def test_version_option() -> None:
-    assert _run("--version").stdout == f"klamm {__version__}\n"
+    assert _run("--version").stdout == f"{VERSION_LINE}\n"

@@ -15,7 +15,6 @@ import pytest
 import typer
 from harness.fake_broker import FakeCluster
 from harness.free_ports import free_range
-from klamm import __version__
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.controller.format import main as format_command
@@ -29,6 +28,7 @@ from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, 
 from klamm.deploy.terminal import output as terminal
 from klamm.deploy.terminal.output import client_errors
 from klamm.proto.broker_pb2 import ProducerHeartbeat
+from klamm.proto.build_info import VERSION_LINE
 
 
 @dataclass(frozen=True)
@@ -381,7 +381,7 @@ def test_a_number_too_large_for_a_request_is_a_usage_error(capsys: pytest.Captur
 
 
 def test_version_and_help(klamm: Klamm) -> None:
-    assert klamm("--version") == Done(0, f"klamm {__version__}\n", "")
+    assert klamm("--version") == Done(0, f"{VERSION_LINE}\n", "")
     assert klamm("-h") == klamm("--help")
     assert klamm("broker", "kill", "-h").code == 0
 

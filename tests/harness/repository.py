@@ -1,0 +1,18 @@
+"""Where the repository is. `klamm.__file__` does not tell: in `make test-compiled` it leads to an installed copy."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+
+
+def setup_constant(name: str) -> tuple[str, ...]:
+    """Returns a tuple that setup.py defines. Importing that file would start a build."""
+    statements = ast.parse((ROOT / "setup.py").read_text(encoding="utf-8")).body
+    [value] = [
+        each.value for each in statements if isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == name
+    ]
+    return tuple(ast.literal_eval(value))

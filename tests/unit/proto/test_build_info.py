@@ -1,0 +1,41 @@
+"""The package knows which build it is."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from importlib.machinery import EXTENSION_SUFFIXES
+from pathlib import Path
+
+import pytest
+from harness.repository import ROOT, setup_constant
+from klamm import __version__
+from klamm.proto.build_info import PROBED_MODULE
+
+PROGRAM = "from klamm.proto.build_info import BUILD, VERSION_LINE; print(BUILD, VERSION_LINE)"
+
+
+def test_the_probed_module_is_compiled_and_the_probe_is_not() -> None:
+    assert f"proto/{PROBED_MODULE}" in setup_constant("MODULES")
+    assert "proto/build_info" not in setup_constant("MODULES")
+
+
+@pytest.mark.parametrize(
+    ("suffix", "build", "words"),
+    [
+        (".py", "pure", "pure Python"),
+        (EXTENSION_SUFFIXES[0], "compiled", "compiled"),
+        (".cpython-39-another-machine.so", "pure", "pure Python"),
+    ],
+)
+def test_the_build_is_known_without_loading_compiled_code(tmp_path: Path, suffix: str, build: str, words: str) -> None:
+    folder = tmp_path / "klamm"
+    (folder / "proto").mkdir(parents=True)
+    for name in ("__init__.py", "proto/__init__.py", "proto/build_info.py", f"proto/{PROBED_MODULE}.py"):
+        shutil.copy(ROOT / name, folder / name)
+    (folder / "proto" / f"{PROBED_MODULE}{suffix}").write_text("This cannot be loaded.")
+    printed = subprocess.check_output(
+        [sys.executable, "-ISc", f"import sys; sys.path.append('.'); {PROGRAM}"], cwd=tmp_path
+    )
+    assert printed.decode() == f"{build} klamm {__version__} ({words})\n"
