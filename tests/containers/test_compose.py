@@ -8,14 +8,13 @@ import subprocess
 import time
 from collections.abc import Iterator
 from http.cookiejar import CookieJar
-from pathlib import Path
 from urllib.request import HTTPCookieProcessor, build_opener
 
 import docker
 import grpc
-import klamm
 import pytest
 from containers.kafka_records import VALUES, consume, produce
+from harness.repository import ROOT
 from harness.waiting import wait_for
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.controller_pb2_grpc import ControllerStub
@@ -23,7 +22,6 @@ from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.proto.transport.tls.authority import CertificateAuthority
 
-ROOT = Path(klamm.__file__).parent
 PAGE = (ROOT / "docs" / "containers.md").read_text(encoding="utf-8")
 COMPOSE = ["docker", "compose"] if shutil.which("docker-compose") is None else ["docker-compose"]
 PROJECT = "klamm"

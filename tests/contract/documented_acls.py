@@ -5,12 +5,12 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-import klamm
 from harness.klamm_command import run_klamm
+from harness.repository import ROOT
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 
-PAGE = Path(klamm.__file__).parent / "docs" / "access.md"
+PAGE = ROOT / "docs" / "access.md"
 
 
 def grant_documented(cluster: LocalCluster, user: str) -> None:

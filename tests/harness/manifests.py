@@ -7,17 +7,16 @@ import re
 import shutil
 import subprocess
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Final
 
-import klamm
 import pytest
 import yaml
 from harness.kubernetes_api import NAMESPACE
+from harness.repository import ROOT
 
 Manifest = dict[str, Any]
 
-DEPLOY: Final = Path(klamm.__file__).parent / "deploy"
+DEPLOY: Final = ROOT / "deploy"
 _LABELS: Final = {"topology.kubernetes.io/zone": "zone-a"}
 _REFERENCE: Final = re.compile(r"\$\(([A-Z_]+)\)")
 

@@ -10,16 +10,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-import klamm
 import pytest
 from harness.klamm_command import KLAMM
+from harness.repository import ROOT
 from harness.waiting import wait_for
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
-PAGE = (Path(klamm.__file__).parent / "docs" / "concepts.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "concepts.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"```(?:shell|text)\n(.*?)```", PAGE, re.DOTALL)
 
 

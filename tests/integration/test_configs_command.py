@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from pathlib import Path
 
-import klamm
 import pytest
 from harness.klamm_command import run_klamm
+from harness.repository import ROOT
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
-PAGE = (Path(klamm.__file__).parent / "docs" / "configuration.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "configuration.md").read_text(encoding="utf-8")
 
 
 def test_cluster_wide_defaults(klamm_cluster: LocalCluster, klamm_topic: str) -> None:

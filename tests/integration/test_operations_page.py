@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
-import klamm
 import pytest
 from harness.klamm_command import run_klamm
+from harness.repository import ROOT
 from integration.acked_records import AckedRecords, wait_for_isr
 from klamm.client import Admin, ConfigResource, ConfigResourceType, NewTopic
 from klamm.deploy.local import LocalCluster
@@ -15,7 +14,7 @@ from klamm.proto.identifiers import TopicPartition
 
 pytestmark = pytest.mark.integration
 
-PAGE = (Path(klamm.__file__).parent / "docs" / "operations.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
 SERVERS = " --bootstrap-servers 10.0.0.1:9192,10.0.0.2:9192"
 
 

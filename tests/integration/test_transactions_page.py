@@ -6,16 +6,15 @@ import re
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
-PAGE = (Path(klamm.__file__).parent / "docs" / "client-transactions.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "client-transactions.md").read_text(encoding="utf-8")
 PROGRAMS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 

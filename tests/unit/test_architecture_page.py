@@ -5,10 +5,9 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 
-ROOT = Path(klamm.__file__).parent
 PAGES = [ROOT / "docs" / "architecture.md", ROOT / "CONTRIBUTING.md"]
 TOP = ("broker", "client", "cluster", "controller", "deploy", "docs", "proto", "tests")
 

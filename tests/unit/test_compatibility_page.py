@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import importlib.util
-from pathlib import Path
 from types import ModuleType
 
-import klamm
+from harness.repository import ROOT
 
-DOCS = Path(klamm.__file__).parent / "docs"
+DOCS = ROOT / "docs"
 
 
 def writer() -> ModuleType:

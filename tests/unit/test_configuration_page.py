@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import importlib.util
-from pathlib import Path
 from types import ModuleType
 
-import klamm
 import pytest
+from harness.repository import ROOT
 from klamm.broker.config import BROKER_DEFINITION
 from klamm.controller.config import CONTROLLER_DEFINITION
 
-DOCS = Path(klamm.__file__).parent / "docs"
+DOCS = ROOT / "docs"
 
 
 def writer() -> ModuleType:

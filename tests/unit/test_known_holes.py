@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
-import klamm
 import pytest
-
-ROOT = Path(klamm.__file__).parent
+from harness.repository import ROOT
 
 
 @pytest.mark.parametrize(("first_cell", "count"), [(r"CVE-\d+-\d+", 12), (r"\d+", 31)])

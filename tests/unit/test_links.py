@@ -5,10 +5,9 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 
-ROOT = Path(klamm.__file__).parent
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",

@@ -5,10 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Final, NamedTuple
 
-import klamm
 from contract.access_by_request.kafka_requests import KAFKA_REQUESTS
 from contract.access_by_request.over_grpc import CALLS
 from contract.access_by_request.row import (
@@ -21,8 +19,9 @@ from contract.access_by_request.row import (
     Row,
     without,
 )
+from harness.repository import ROOT
 
-PAGE: Final = Path(klamm.__file__).parent / "docs" / "access-by-request.md"
+PAGE: Final = ROOT / "docs" / "access-by-request.md"
 OF_KAFKA: Final = PAGE.with_suffix(".json")
 """The outcomes of Apache Kafka, because not every machine that runs the tests has Java."""
 

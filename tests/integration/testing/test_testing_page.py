@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import re
 from importlib.util import find_spec
-from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 from klamm.testing import AsyncGroup, AsyncKit, AsyncTopic, Group, Kit, Topic
 
 pytest_plugins = ["pytester"]
 
-ROOT = Path(klamm.__file__).parent
 PAGE = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"```(?:python|toml)\n(.*?)```", PAGE, re.DOTALL)
 NEEDS = {"test_events.py": "django", "test_api.py": "fastapi"}

@@ -6,10 +6,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 
-MAKEFILE = Path(klamm.__file__).parent / "Makefile"
+MAKEFILE = ROOT / "Makefile"
 PYTHON_WITHOUT_VENV = """#!/bin/sh
 if [ "$1 $2" = "-m venv" ]; then
   mkdir -p "$3/bin" && touch "$3/bin/python"

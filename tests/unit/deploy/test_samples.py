@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-import klamm
 import pytest
 from harness.klamm_command import run_klamm
+from harness.repository import ROOT
 from klamm.broker.config import BrokerConfig
 from klamm.controller.config import QUORUM_ID, ControllerConfig
 from klamm.deploy.node.config import CombinedConfig
 
-SAMPLES = Path(klamm.__file__).parent / "deploy" / "samples"
+SAMPLES = ROOT / "deploy" / "samples"
 Sample = Callable[[str], Path]
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
-import klamm
 import pytest
+from harness.repository import ROOT
 from klamm.cluster.security.principal_rules import parse_principal_rules, user_name
 
 SUBJECT = "CN=Ann Lee,OU=Search,O=Example"
@@ -47,7 +46,7 @@ def test_no_subject_makes_a_pattern_slow() -> None:
 
 @pytest.mark.parametrize("page", ["client-logins.md", "configuration.md"])
 def test_the_rule_in_the_documentation_gives_no_two_subjects_one_name(page: str) -> None:
-    text = (Path(klamm.__file__).parent / "docs" / page).read_text(encoding="utf-8")
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
     examples = re.findall(r"RULE:\^[^`\s]+", text)
     subjects = ("CN=Smith", r"CN=Smith\, Ann", r"CN=Smith\, Bob", "CN=Smith,OU=Guests")
     assert examples

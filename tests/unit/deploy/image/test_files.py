@@ -8,14 +8,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import klamm
 import pytest
 import yaml
+from harness.repository import ROOT
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
-DEPLOY = Path(klamm.__file__).parent / "deploy"
+DEPLOY = ROOT / "deploy"
 
 
 def config_of(variables: Mapping[str, str]) -> CombinedConfig:
