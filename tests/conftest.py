@@ -5,14 +5,13 @@ import functools
 import gc
 import os
 import signal
-import sys
 from collections.abc import Generator
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import pytest
 import typer.main
+from harness.compiled import skip_if_compiled
 from hypothesis import settings
 from klamm.deploy.machine.launcher import LAUNCHER
 from klamm.proto.build_info import IS_COMPILED
@@ -67,12 +66,7 @@ if IS_COMPILED:
         replace = monkeypatch.setattr
 
         def setattr_or_skip(target: Any, *arguments: Any, **options: Any) -> None:
-            module = target if isinstance(target, ModuleType) else None
-            if module is None and not isinstance(target, str):
-                kind = target if isinstance(target, type) else type(target)
-                module = sys.modules.get(kind.__module__)
-            if str(getattr(module, "__file__", "")).endswith(".so"):
-                pytest.skip("replaces a part of a module that is compiled here")
+            skip_if_compiled(target)
             replace(target, *arguments, **options)
 
         monkeypatch.setattr = setattr_or_skip  # type: ignore[method-assign,assignment]

@@ -18,6 +18,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final, Protocol
 from unittest.mock import patch
 
+from harness.compiled import skip_if_compiled
 from simulator.oracles.breach import Rule
 
 LIVENESS: Final = 0
@@ -102,6 +103,7 @@ class Mutant:
         """Inside this context the code has the bug; afterwards it is as before."""
         with ExitStack() as patches:
             for change in self.changes:
+                skip_if_compiled(change.owner)
                 patches.enter_context(patch.object(change.owner, change.name, change.made()))
             yield
 

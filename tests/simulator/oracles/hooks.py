@@ -9,6 +9,8 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
+from harness.compiled import skip_if_compiled
+
 
 class Hooks:
     """Installed by `after` and `around`, and removed by `close` in reverse order."""
@@ -40,6 +42,11 @@ class Hooks:
         self._put(owner, name, wrapped)
 
     def _put(self, owner: Any, name: str, wrapped: Callable[..., Any]) -> None:
+        try:
+            skip_if_compiled(owner)  # an oracle that misses calls reports breaches that never happened
+        except BaseException:
+            self.close()
+            raise
         self._undo.append((owner, name, vars(owner).get(name), name in vars(owner)))
         setattr(owner, name, wrapped)
 

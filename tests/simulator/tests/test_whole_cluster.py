@@ -23,6 +23,7 @@ def test_every_rule_holds_while_everything_fails(seed: int) -> None:
     assert outcome.acked
 
 
+@pytest.mark.interpreted
 def test_the_command_runs_seeds_in_worker_processes() -> None:
     tests = Path(__file__).parents[2]
     command = [sys.executable, "-m", "simulator", "--first", "40", "--seeds", "2", "--jobs", "2"]
