@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers lock audit test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick explore-shop chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all wheels compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers lock audit test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick explore-shop chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -65,7 +65,8 @@ demo-failover: run-env  ## kill brokers and controllers under load, and check th
 test test-all test-compiled: export PYTHONDONTWRITEBYTECODE =
 
 # The tests of a file run in one worker, because they share a cluster. tests/conftest.py puts long files first.
-PYTEST = $(BIN)/python -m pytest -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST_WORKERS = -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python -m pytest $(PYTEST_WORKERS)
 
 test: dev  ## run the quick tests: units, one seed of each simulated world, and a real cluster
 	$(PYTEST) tests/smoke tests/unit -m "not slow" --durations 10
@@ -77,13 +78,47 @@ compiled: dev  ## build the package in build/compiled with the hot paths of the 
 	@rm -rf build/compiled build/lib.*
 	KLAMM_COMPILE=$(or $(KLAMM_COMPILE),1) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/compiled .
 
+COMPILED_TESTS = tests/unit tests/smoke tests/integration tests/contract tests/simulator
+SHORT_COMPILED_TESTS = tests/smoke/test_build.py tests/integration/test_client.py tests/unit/client tests/unit/proto \
+  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/test_compiled_classes.py
+
 test-compiled: KLAMM_COMPILE = quickly
-test-compiled: compiled  ## run the tests of what is compiled, with the compiled package
-	PYTHONPATH=build/compiled $(PYTEST) tests/integration/test_client.py tests/unit/client tests/unit/proto \
-	  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/test_compiled_classes.py
+test-compiled: compiled  ## run all tests of the broker and the clients with the compiled package; SHORT=1 runs only those of compiled modules
+	$(BIN)/python tests/builds/run_compiled.py -m pytest $(PYTEST_WORKERS) $(if $(SHORT),$(SHORT_COMPILED_TESTS),$(COMPILED_TESTS))
 
 test-compiled-install: dev  ## install the compiled build in a new environment as the README says, try it, and copy it to build/compiled
 	COMPILED_COPY=build/compiled $(BIN)/python -m pytest tests/readme/compiled_install.py
+
+WHEEL_TOOLS := $(VENV)/wheel-tools
+WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=3.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'
+# On Linux, cibuildwheel builds in containers.
+wheels: LOCAL ?= $(shell test "$$(uname)" != Linux || docker info >/dev/null 2>&1 || echo 1)
+
+$(WHEEL_TOOLS)/.made: Makefile | $(BIN)/python
+	@echo "Installing the tools that build wheels"
+	@$(BIN)/python -m venv --clear $(WHEEL_TOOLS)
+	@$(WHEEL_TOOLS)/bin/python -m pip install --quiet --disable-pip-version-check $(WHEEL_PACKAGES)
+	@touch $@
+
+# Installs the wheel $(1) in a new environment, and checks that it runs a cluster of the build $(2).
+check_wheel = $(BIN)/python -m venv --clear build/wheels/trial && \
+  build/wheels/trial/bin/python -m pip install --quiet --disable-pip-version-check $(1) && \
+  build/wheels/trial/bin/python -I tests/builds/check_install.py $(2)
+
+define local_wheel
+	KLAMM_COMPILE=$(or $(KLAMM_COMPILE),1) $(WHEEL_TOOLS)/bin/python -m pip wheel --quiet --disable-pip-version-check \
+	  --no-cache-dir --no-deps --wheel-dir build/wheels dist/*.tar.gz
+	PATH="$(abspath $(WHEEL_TOOLS))/bin:$$PATH" auditwheel repair --wheel-dir dist build/wheels/*.whl
+	$(call check_wheel,dist/*manylinux*.whl,compiled)
+endef
+
+# Each wheel is built from the sdist: in this folder, setuptools would reuse what earlier builds have left in build/.
+wheels: same-place $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the compiled wheels in dist/; without Docker, or with LOCAL=1, compile only for this Python
+	@rm -rf dist build/wheels
+	KLAMM_COMPILE=0 $(WHEEL_TOOLS)/bin/python -m build --quiet --outdir dist .
+	$(call check_wheel,dist/*-any.whl,pure)
+	$(if $(filter-out 0,$(LOCAL)),$(local_wheel),$(WHEEL_TOOLS)/bin/python -m cibuildwheel --output-dir dist dist/*.tar.gz)
+	@ls dist
 
 test-versions: dev  ## run some tests with the lowest and the newest versions of Python and the dependencies
 	$(BIN)/python tests/versions/run.py
@@ -97,6 +132,8 @@ LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generat
 lock: dev  ## fit the versions and hashes of the container image's packages to pyproject.toml; UPGRADE=1 takes the newest
 	$(LOCK) pyproject.toml --extra console --output-file deploy/image/requirements.txt
 	echo setuptools | $(LOCK) - --output-file deploy/image/build-requirements.txt
+	{ echo setuptools; grep '^BUILD_REQUIREMENTS' setup.py | grep -o '"[^"]*"' | tr -d '"'; } | \
+	  $(LOCK) - --output-file deploy/image/compile-requirements.txt
 
 audit: dev  ## look for known vulnerabilities in the container image's packages; fails without advisories, unless OFFLINE=allowed
 	$(BIN)/python tests/dependencies/audit.py $(if $(filter allowed,$(OFFLINE)),--allow-offline)

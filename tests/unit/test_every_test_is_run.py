@@ -17,8 +17,9 @@ def recipe(target: str) -> str:
 
 def test_make_test_all_selects_no_folder_and_no_mark() -> None:
     assert recipe("test-all") == "$(PYTEST)"
-    [command] = re.findall(r"^PYTEST = \S+ -m pytest (.*)", MAKEFILE, re.MULTILINE)
-    assert not re.search(r"tests|-[mk] |--(deselect|ignore)", command)
+    assert "\nPYTEST = $(BIN)/python -m pytest $(PYTEST_WORKERS)\n" in MAKEFILE
+    [options] = re.findall(r"^PYTEST_WORKERS = (.*)", MAKEFILE, re.MULTILINE)
+    assert not re.search(r"tests|-[mk] |--(deselect|ignore)", options)
 
 
 def test_a_file_with_tests_is_collected_or_has_a_target_of_its_own() -> None:
