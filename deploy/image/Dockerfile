@@ -3,19 +3,34 @@
 
 # Any image with glibc, Python 3.11 or newer, venv and a POSIX shell will do.
 ARG BASE=python:3.13-slim
+# Klamm is compiled in this image. It must have the Python of BASE, and either apt or a C compiler and Python's headers.
+ARG BUILD_BASE=${BASE}
 
-FROM ${BASE} AS build
-# For a network without a package index: `pip download` both locks into a folder `wheels` here, and set PIP_NO_INDEX=1.
+FROM ${BUILD_BASE} AS build
+# 0 gives an image with pure Python, which is built in about a minute and needs no compiler (docs/builds.md).
+ARG KLAMM_COMPILE=1
+RUN [ "$KLAMM_COMPILE" = 0 ] || { \
+      headers="$(python3 -c 'import sysconfig; print(sysconfig.get_path("include"))')"; \
+      missing="$(command -v gcc >/dev/null || echo gcc libc6-dev; [ -f "$headers/Python.h" ] || echo python3-dev)"; \
+      [ -z "$missing" ] || { apt-get update && apt-get install --yes --no-install-recommends $missing; }; \
+    }
+# For a network without a package index: `pip download` the locks into a folder `wheels` here, and set PIP_NO_INDEX=1.
 ARG PIP_NO_INDEX
 ARG PIP_INDEX_URL
+ENV PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 WORKDIR /source
 COPY . .
-# Only what the locks name (`make lock`). Without isolation, a package that has no wheel fetches nothing for its build.
+# Only what the locks name (`make lock`). Without isolation, a build fetches nothing more.
+# The wheel is built in an environment of its own, so that mypy stays out of the image.
+RUN lock="$([ "$KLAMM_COMPILE" = 0 ] && echo build || echo compile)-requirements.txt" \
+ && python3 -m venv /opt/builder \
+ && /opt/builder/bin/pip install --find-links wheels --require-hashes -r "deploy/image/$lock" \
+ && /opt/builder/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist .
 RUN python3 -m venv /opt/klamm \
- && install="/opt/klamm/bin/pip install --no-cache-dir --disable-pip-version-check --find-links wheels" \
+ && install="/opt/klamm/bin/pip install --find-links wheels" \
  && $install --require-hashes -r deploy/image/build-requirements.txt \
  && $install --require-hashes --use-pep517 --no-build-isolation -r deploy/image/requirements.txt \
- && $install --no-index --no-build-isolation '.[console]' \
+ && $install --no-index "$(echo dist/*.whl)[console]" \
  && /opt/klamm/bin/pip uninstall --yes --quiet pip setuptools \
  && rm -rf /opt/klamm/lib/python3*/site-packages/*/tests
 

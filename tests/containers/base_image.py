@@ -16,6 +16,8 @@ PACKAGES: Final = (
     *("base-passwd", "bash", "coreutils", "dash", "findutils", "grep", "hostname", "libc-bin", "passwd", "sed"),
     *("ca-certificates", "libstdc++6", "python3", "python3-venv"),
 )
+COMPILER_PACKAGES: Final = ("gcc", "libc6-dev", "python3-dev")
+"""What the Dockerfile would fetch with apt for its build stage."""
 MADE_LATER: Final = ("bin", "lib", "lib64", "sbin", "etc/ld.so.cache", "etc/ssl/certs")
 """What no package has, but each installed system."""
 LEFT_OUT: Final = re.compile(r"/usr/share/(doc|info|locale|man|lintian|zoneinfo)/.+")
@@ -28,7 +30,7 @@ class Package(NamedTuple):
     needs: tuple[tuple[str, ...], ...]
 
 
-def write_base(target: Path) -> None:
+def write_base(target: Path, more_packages: Iterable[str] = ()) -> None:
     """Writes the root file system as a tar file, for `docker import`.
 
     :raises FileNotFoundError: this is no Debian
@@ -36,7 +38,7 @@ def write_base(target: Path) -> None:
     """
     seen: set[str] = set()
     with tarfile.open(target, "w") as archive:
-        for path in (*(f"/{name}" for name in MADE_LATER), *_files(_with_dependencies(PACKAGES))):
+        for path in (*(f"/{name}" for name in MADE_LATER), *_files(_with_dependencies((*PACKAGES, *more_packages)))):
             # /bin, /lib and their like are links to /usr.
             placed = os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path))
             if placed not in seen and os.path.lexists(placed) and not LEFT_OUT.match(placed):

@@ -5,17 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 import docker
 import pytest
-from containers.base_image import write_base
+from containers.base_image import COMPILER_PACKAGES, write_base
 from harness.waiting import wait_for
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 IMAGE: Final = "klamm:8.0.1"  # testcontainers compares the tag with versions of Confluent's image
+DOCKERFILE: Final = "deploy/image/Dockerfile"
 WHEELS: Final = os.environ.get("KLAMM_CONTAINER_WHEELS")
 OTHER_FILES: Final = (".dockerignore", "LICENSE", "README.md", "py.typed", "pyproject.toml")
 IN_IMAGE: Final = ("broker", "client", "cluster", "controller", "deploy", "proto")
@@ -54,11 +55,12 @@ def _responses(client: docker.DockerClient) -> bool:
 
 
 @pytest.fixture(scope="session")
-def image(docker_client: docker.DockerClient, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The name of the image, built with its Dockerfile."""
+def build_image(docker_client: docker.DockerClient, tmp_path_factory: pytest.TempPathFactory) -> Callable[..., str]:
+    """Builds the Dockerfile with a tag and build arguments, and returns the tag."""
     folder = tmp_path_factory.mktemp("build")
-    write_base(folder / "base.tar")
-    docker_client.api.import_image_from_file(str(folder / "base.tar"), repository="base", tag="latest")
+    for name, packages in (("base", ()), ("base-with-compiler", COMPILER_PACKAGES)):
+        write_base(folder / "base.tar", packages)
+        docker_client.api.import_image_from_file(str(folder / "base.tar"), repository=name, tag="latest")
     context = folder / "context"
     context.mkdir()
     for name in IN_IMAGE:
@@ -67,11 +69,20 @@ def image(docker_client: docker.DockerClient, tmp_path_factory: pytest.TempPathF
         shutil.copy(path, context)
     assert WHEELS is not None
     shutil.copytree(WHEELS, context / "wheels")
-    built, _ = docker_client.images.build(
-        path=str(context),
-        dockerfile="deploy/image/Dockerfile",
-        tag=IMAGE,
-        buildargs={"BASE": "base", "PIP_NO_INDEX": "1"},
-    )
-    assert IMAGE in built.tags
-    return IMAGE
+
+    def build(tag: str, **arguments: str) -> str:
+        arguments |= {"BASE": "base", "PIP_NO_INDEX": "1"}
+        try:
+            docker_client.images.build(path=str(context), dockerfile=DOCKERFILE, tag=tag, buildargs=arguments)
+        except docker.errors.BuildError as error:
+            pytest.fail("".join(line.get("stream", "") for line in error.build_log) + error.msg)
+        return tag
+
+    return build
+
+
+@pytest.fixture(scope="session")
+def image(build_image: Callable[..., str]) -> str:
+    """The name of the compiled image. With `KLAMM_COMPILE=quickly`, it is built in less time."""
+    chosen = {"KLAMM_COMPILE": how} if (how := os.environ.get("KLAMM_COMPILE")) else {}
+    return build_image(IMAGE, BUILD_BASE="base-with-compiler", **chosen)

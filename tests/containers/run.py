@@ -1,6 +1,7 @@
 """`make test-containers`: builds the container image and tests it with real containers.
 
-It needs root and Debian or Ubuntu with docker.io and iproute2; without docker compose or Helm, their tests are skipped.
+It needs root and Debian or Ubuntu with docker.io, iproute2, gcc and python3-dev.
+Without docker compose or Helm, their tests are skipped.
 The tests have a Docker daemon of their own, with its own data and network: it ends with them, and changes neither the
 firewall of this machine nor another daemon. No image is pulled. What comes from the package index is downloaded before,
 as the network of the tests leads nowhere.
@@ -28,6 +29,8 @@ def why_not() -> str | None:
     missing = [program for program in NEEDED if shutil.which(program) is None]
     if missing:
         return f"{', '.join(missing)} (apt install docker.io iproute2)"
+    if shutil.which("gcc") is None or not any(Path("/usr/include").glob("python3*/Python.h")):
+        return "a C compiler and Python's headers (apt install gcc libc6-dev python3-dev)"
     suits = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))"
     if subprocess.run([PYTHON, "-c", suits], capture_output=True, check=False).returncode:
         return f"{PYTHON} 3.11 or newer with venv (apt install python3-venv)"
@@ -51,8 +54,8 @@ def main(arguments: list[str]) -> int:
             copy = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
             subprocess.run(["mvn", "--quiet", "--batch-mode", f"--file={pom}", *copy], check=False)
         apart = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        # The time-out includes building the image.
-        pytest = [sys.executable, "-m", "pytest", "--timeout=600", *(arguments or [str(Path(__file__).parent)])]
+        # The time-out includes building the image, which compiles Klamm.
+        pytest = [sys.executable, "-m", "pytest", "--timeout=1800", *(arguments or [str(Path(__file__).parent)])]
         return subprocess.run(
             [*apart, "sh", "-c", 'ip link set lo up && exec "$@"', "sh", *pytest],
             env=os.environ | {"KLAMM_CONTAINER_WHEELS": str(wheels), "KLAMM_CONTAINER_JARS": str(jars)},

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import docker
 import pytest
@@ -60,6 +60,21 @@ def test_the_command_finds_a_node_that_has_chosen_another_port(docker_client: do
         assert status.exit_code == 0 and b":29192" in status.output, status.output
     finally:
         node.remove(force=True, v=True)
+
+
+def test_the_image_is_compiled_and_has_no_compiler(node: Container) -> None:
+    wait_until_ready(node)
+    assert b" build=compiled " in node.logs()
+    assert node.exec_run("klamm --version").output.endswith(b"(compiled)\n")
+    assert node.exec_run(["sh", "-c", "command -v gcc"]).exit_code == 1
+    assert b"No module named 'mypy'" in node.exec_run(["python", "-c", "import klamm.testing, mypy"]).output
+
+
+def test_a_pure_image_is_built_without_a_compiler(
+    docker_client: docker.DockerClient, build_image: Callable[..., str]
+) -> None:
+    pure = build_image("klamm:pure", KLAMM_COMPILE="0")
+    assert docker_client.containers.run(pure, "klamm --version", remove=True).endswith(b"(pure Python)\n")
 
 
 def check_tools(node: Container) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-LOCKS: Final = tuple(ROOT / "deploy" / "image" / name for name in ("requirements.txt", "build-requirements.txt"))
+LOCKS: Final = tuple(ROOT / "deploy" / "image" / f"{kind}requirements.txt" for kind in ("", "build-", "compile-"))
 VULNERABLE: Final = "jinja2==3.1.0"  # CVE-2024-22195 and others
 _PIP_AUDIT: Final = (Path(sys.executable).with_name("uv"), "tool", "run", "--quiet", "--from=pip-audit>=2.9")
 

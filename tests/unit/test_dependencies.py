@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from dependencies.audit import LOCKS, ROOT, VULNERABLE, main
+from harness.repository import setup_constant
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -20,7 +21,9 @@ UNKNOWN = {"name": "jinja2", "skip_reason": "not found"}
 def test_the_locks_have_only_pins_with_hashes_and_all_that_the_project_needs() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     to_run = settings["project"]["dependencies"] + settings["project"]["optional-dependencies"]["console"]
-    for lock, needed in zip(LOCKS, (to_run, settings["build-system"]["requires"]), strict=True):
+    to_build = settings["build-system"]["requires"]
+    to_compile = [*to_build, *setup_constant("BUILD_REQUIREMENTS")]
+    for lock, needed in zip(LOCKS, (to_run, to_build, to_compile), strict=True):
         text = lock.read_text()
         assert PIN.sub("", text) == "", "no option and no address of an index"
         pinned = dict(PIN.findall(text))

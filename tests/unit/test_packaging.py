@@ -28,3 +28,15 @@ def test_generated_code_does_not_ask_for_new_versions() -> None:
         text = path.read_text()
         assert "ValidateProtobufRuntimeVersion" not in text, path.name
         assert "GRPC_GENERATED_VERSION" not in text, path.name
+
+
+def test_the_image_is_built_from_all_of_the_package() -> None:
+    admitted = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
+    assert admitted >= {*SOURCE, *(path.name for path in ROOT.glob("*.py"))}
+
+
+def test_compiled_wheels_are_built_for_every_supported_python() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    minors = [each[-1] for each in settings["project"]["classifiers"] if " :: 3.1" in each]
+    for pattern in settings["tool"]["cibuildwheel"]["build"]:
+        assert pattern.startswith(f"cp31{{{','.join(minors)}}}-")
