@@ -13,7 +13,6 @@ import pytest
 from readme import page, steps
 from readme.terminal import Terminal
 
-# CI runs the compiler with a low priority, beside all other tests.
 # In CI the compiler has a lower priority than the tests beside it, so on a slow machine it mostly waits for them.
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(4_200)]
 
@@ -22,7 +21,7 @@ WHERE_THE_HANDLER_IS = "from klamm.broker.kafka.handlers import produce; print(p
 
 def test_the_compiled_install_gives_a_cluster_that_survives_a_failover(terminal: Terminal) -> None:
     terminal.enter_new_project()
-    terminal.follow(steps.COMPILED_INSTALL)
+    terminal.follow(steps.COMPILED_INSTALL, steps.COMPILED_VERSION)
     handler = Path(terminal.python(WHERE_THE_HANDLER_IS).strip())
     assert handler.suffix == ".so"
     terminal.python(page.program("from klamm.client import Producer\n"))

@@ -68,8 +68,19 @@ OTHER_CLUSTERS: Final = (
 DEMO: Final = Step("make demo-failover", r"([\d,]+) records acked, \1 stored, 18 replicas")
 INSTALL: Final = Step("pip install /path/to/klamm", "Successfully installed")
 COMPILED_INSTALL: Final = Step("KLAMM_COMPILE=1 pip install /path/to/klamm", "Successfully installed")
+COMPILED_VERSION: Final = Step("klamm --version", r"\(compiled\)")
 
-IN_TESTS: Final = (*START, *AFTER_THE_PROGRAMS, CONSOLE, *END, *OTHER_CLUSTERS, DEMO, INSTALL, COMPILED_INSTALL)
+IN_TESTS: Final = (
+    *START,
+    *AFTER_THE_PROGRAMS,
+    CONSOLE,
+    *END,
+    *OTHER_CLUSTERS,
+    DEMO,
+    INSTALL,
+    COMPILED_INSTALL,
+    COMPILED_VERSION,
+)
 
 IN_CI: Final = {
     "apt install python3-venv": "apt-get install .* python3-venv",

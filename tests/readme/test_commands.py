@@ -51,7 +51,7 @@ def visit_the_console(terminal: Terminal) -> None:
 def test_an_install_from_a_clone_brings_the_command_and_the_fixtures(terminal: Terminal) -> None:
     terminal.enter_new_project()
     terminal.follow(steps.INSTALL)
-    assert terminal.run("klamm --version").startswith("klamm ")
+    assert terminal.run("klamm --version").endswith(" (pure Python)\n")
     terminal.run("pip install pytest confluent-kafka")
     guide = (page.ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
     (terminal.folder / "billing.py").write_text(page.program("# billing.py\n", guide), encoding="utf-8")
