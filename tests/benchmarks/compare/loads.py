@@ -107,26 +107,29 @@ def run(program: Path, *arguments: object) -> list[float]:
 def produce(servers: str, topic: str, count: int, partitions: int, size: int, acks: str, clients: int = 1) -> float:
     """Records per second, from the first to the last ack. That all are there is asked of the brokers.
 
+    The producer has librdkafka's defaults, so it is not idempotent: if a request times out or a leader changes, it
+    sends again what the brokers may have already. That is correct of both, and the duplicates add nothing to the rate.
+
     :raises ClientError: they are not.
     """
     arguments = ("produce", servers, topic, count, partitions, size, acks, clients)
     ((_, began, ended),) = run_together(CONFLUENT, [arguments])
-    check_count(servers, topic, partitions, count + clients)
+    check_count(servers, topic, partitions, count + clients, may_repeat=True)
     return count / (ended - began)
 
 
 def consume(servers: str, topic: str, count: int, partitions: int, processes: int = 1, clients: int = 1) -> float:
     """Records per second of all consumers, from the first assignment to the last record.
 
-    :raises ClientError: they did not get `count` records.
+    :raises ClientError: they got fewer than `count` records. There may be more: see `produce`.
     """
     edges = [partitions * number // processes for number in range(processes + 1)]
     shares = [("consume", servers, topic, first, end, clients) for first, end in pairwise(edges)]
     results = run_together(CONFLUENT, shares)
     got = sum(result[2] for result in results)
-    if got != count:
+    if got < count:
         raise ClientError(f"{got:.0f} records were consumed, there are {count}")
-    return count / (max(result[1] for result in results) - min(result[0] for result in results))
+    return got / (max(result[1] for result in results) - min(result[0] for result in results))
 
 
 def end_offsets(servers: str, topic: str, partitions: Iterable[int]) -> list[int]:
@@ -149,11 +152,13 @@ def _end_offset(consumer: Consumer, partition: TopicPartition) -> int:
         time.sleep(POLL_SECONDS)
 
 
-def check_count(servers: str, topic: str, partitions: int, count: int) -> None:
-    """:raises ClientError: there are fewer or more records than these."""
+def check_count(servers: str, topic: str, partitions: int, count: int, *, may_repeat: bool = False) -> None:
+    """:raises ClientError: there are fewer records than these, or more although the producer cannot repeat any."""
     found = sum(end_offsets(servers, topic, range(partitions)))
-    if found != count:
+    if found < count or (found > count and not may_repeat):
         raise ClientError(f"{topic} has {found} records, {count} were acked")
+    if found > count:
+        print(f"{topic} has {found - count} records twice: the producer has sent them again", file=sys.stderr)
 
 
 def admin(servers: str) -> AdminClient:

@@ -20,7 +20,7 @@ def produce(work: Work) -> Iterator[Sample]:
     """One broker, a topic of 6 partitions. One confluent-kafka producer in its own process, with default settings
     except acks=1, sends 600,000 records of 100 B, then 200,000 of 1 KB. It fills one partition after another, 20,000
     records at a time. The time runs from the first record to the last acknowledgement; one earlier record has opened
-    the connection. At the end, the end offsets must add up to the number of records sent."""
+    the connection. At the end, the end offsets must add up to at least the number of records sent."""
     for size, records, name in ((100, 600_000, "100 B"), (KILOBYTE, 200_000, "1 KB")):
         topic, count = work.topic(), work.count(records)
         yield Sample(name, loads.produce(work.servers, topic, count, PARTITIONS, size, "1"))

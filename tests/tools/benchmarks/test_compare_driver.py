@@ -230,6 +230,16 @@ def test_warming_up_ends_when_it_gets_no_faster(monkeypatch: pytest.MonkeyPatch)
     assert len(asked) == 4
 
 
+def test_only_a_producer_without_idempotence_may_repeat_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loads, "end_offsets", lambda *_: [5, 7])
+    monkeypatch.setattr(loads, "run_together", lambda *_: [[0.0, 1.0, 3.0]])
+    assert loads.produce("nowhere:1", "it", 10, 2, 100, "all") == 5
+    with pytest.raises(loads.ClientError, match="has 12 records, 13 were acked"):
+        loads.produce("nowhere:1", "it", 12, 2, 100, "all")
+    with pytest.raises(loads.ClientError, match="has 12 records, 11 were acked"):
+        loads.check_count("nowhere:1", "it", 2, 11)
+
+
 def test_clients_that_fail_tell_why(tmp_path: Path) -> None:
     program = tmp_path / "client.py"
     program.write_text("import sys\nprint('ready', flush=True)\nassert sys.stdin.readline()\nprint(1, 2.5)\n")
