@@ -206,7 +206,7 @@ ifdef BEFORE
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.builds "$(BEFORE)" $(if $(ROWS),--rows "$(ROWS)") \
 	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SCALE),--scale $(SCALE)) $(if $(SETTINGS),--settings "$(SETTINGS)") \
 	  $(if $(filter-out 0,$(COMPILED)),--compiled) $(if $(filter-out 0,$(KAFKA)),--kafka) \
-	  $(if $(filter-out 0,$(SCRAPED)),--scraped) $(if $(TURNS),--turns $(TURNS)) $(if $(filter-out 0,$(PUBLISH)),--publish)
+	  $(if $(filter-out 0,$(SCRAPED)),--scraped) $(if $(TURNS),--turns $(TURNS))
 else
 	@case " $(or $(ROWS),12) " in *" 12 "*) $(MAKE) --no-print-directory compiled;; esac
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \

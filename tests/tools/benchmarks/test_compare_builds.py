@@ -256,12 +256,3 @@ def test_a_failed_row_and_an_unknown_one_are_reported(
     FakeDriver.errors = ["before: ClientError: on purpose"]
     assert run("73d7f18 --rounds 1 --rows 5") == 1
     assert "row 5 failed: before: ClientError: on purpose" in capsys.readouterr().out
-
-
-@pytest.mark.parametrize("arguments", ["HEAD", "73d7f18 --scale 0.5", "73d7f18 --settings a=b", "73d7f18 --scraped"])
-def test_a_run_that_differs_from_the_goals_is_not_published(
-    run: Callable[[str], int], arguments: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert run(f"{arguments} --publish") == 2
-    assert "only a run against 73d7f18" in capsys.readouterr().err
-    assert FakeDriver.runs == []

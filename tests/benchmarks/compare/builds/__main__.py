@@ -8,8 +8,6 @@ in the opposite order. A ratio above 1 means that this build is better. It says 
 on one side of 1: more turns or a larger scale make the spread smaller. `HEAD` as the earlier build shows how large it
 is where nothing has changed. On a busy machine, also look at the processor time of the servers (see rows.py).
 
-With `--publish`, the results go to the goals in docs/performance.md (see goals.py).
-
 Exit code 1 if a row failed or the earlier build could not be made, 2 if the arguments are wrong.
 """
 
@@ -23,7 +21,6 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.compare.apache_kafka import ApacheKafka
-from benchmarks.compare.builds import goals
 from benchmarks.compare.builds.build import Build, earlier_build
 from benchmarks.compare.builds.cluster import BuildError
 from benchmarks.compare.builds.ratios import BEFORE, NOW, cells, columns
@@ -48,10 +45,6 @@ def main() -> int:
     keys = arguments.rows.split() or DEFAULT_KEYS.split()
     if unknown := [key for key in keys if key not in KEYS]:
         print(f"no such row: {' '.join(unknown)}; there are {' '.join(KEYS)}", file=sys.stderr)
-        return 2
-    is_plain = arguments.scale == 1 and not arguments.settings and not arguments.scraped
-    if arguments.publish and not (is_plain and arguments.before.startswith(goals.BASELINE)):
-        print(f"only a run against {goals.BASELINE} with default settings and scale can be published", file=sys.stderr)
         return 2
     began = time.monotonic()
     try:
@@ -82,9 +75,6 @@ def main() -> int:
     failures = [f"row {key} failed: {error}" for key, result in results for error in result.errors]
     for failure in failures:
         print(failure)
-    if arguments.publish:
-        measured = {row.key: goals.joined([each[row.key] for each in rounds]) for row in rows}
-        goals.publish(REPOSITORY / "docs", measured, compiled=arguments.compiled)
     return 1 if failures else 0
 
 
@@ -130,7 +120,6 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--compiled", action="store_true", help="run this build as `make compiled` has compiled it")
     parser.add_argument(SCRAPED, action="store_true", help="read the metrics of this build each second")
     parser.add_argument("--kafka", action="store_true", help="run Apache Kafka as well")
-    parser.add_argument("--publish", action="store_true", help="write the results to docs/performance.md")
     return parser.parse_args()
 
 
