@@ -6,24 +6,20 @@ import resource
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
-import psutil
 from benchmarks.compare import loads
 from benchmarks.compare.environment import environment
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row, Sample, Work
-from benchmarks.compare.rows_cost import processor_seconds, resident_memory
+from benchmarks.compare.rows_cost import await_quiet, resident_memory
 from benchmarks.compare.systems import OVER_TLS, SYSTEMS, Cluster, MakeCluster
 from contract.kafka_tools import NoKafkaToolsError
 
 IDLE_SECONDS: Final = 5.0
 MEMORY: Final = "7"
-QUIET_SECONDS: Final = 0.5
-QUIET_SECONDS_MAX: Final = 30.0
-QUIET_SHARE: Final = 0.1
 
 
 class Driver:
@@ -109,7 +105,8 @@ class Driver:
                     work = works[system]
                     if work is None:
                         continue
-                    _await_quiet(other.cluster for other in works.values() if other is not None and other is not work)
+                    others = [other.cluster for other in works.values() if other is not None and other is not work]
+                    await_quiet([pid for cluster in others for pid in cluster.pids()])
                     if not self._run_row(row, work):  # which may have left it broken
                         works[system] = None
                         _close(work.cluster)
@@ -196,22 +193,6 @@ def _close(cluster: Cluster) -> None:
         cluster.close()
     except Exception as error:  # noqa: BLE001 - see Driver
         _log(f"{cluster.name} was not closed in order: {_describe(error)}")
-
-
-def _await_quiet(clusters: Iterable[Cluster]) -> None:
-    """Until they have done what the row before has left them to do, such as the removal of topics."""
-    pids = [pid for cluster in clusters for pid in cluster.pids()]
-    deadline = time.monotonic() + QUIET_SECONDS_MAX
-    while pids and time.monotonic() < deadline:
-        try:
-            before = processor_seconds(pids)
-            time.sleep(QUIET_SECONDS)
-            if processor_seconds(pids) - before <= QUIET_SHARE * QUIET_SECONDS:
-                return
-        except psutil.Error:
-            return  # a node has died: the next row that is run there will tell
-    if pids:
-        _log(f"the other cluster has not come to rest within {QUIET_SECONDS_MAX:g} s")
 
 
 def _describe(error: Exception) -> str:

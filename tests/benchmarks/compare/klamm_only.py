@@ -67,7 +67,7 @@ OWN_ROWS: Final = (
 )
 BY_KEY: Final = {row.key: row for row in (*table.ROWS, *OWN_ROWS)}
 DEFAULT_KEYS: Final = ("1", "2", "3", "5", "6", "7", *(row.key for row in OWN_ROWS if not row.key.startswith("topics")))
-"""Without those that take many minutes. None needs Java or the compiled build."""
+"""Without those that take many minutes. None needs Java."""
 
 _QUICK_FAILOVER: Final = Target(most=1, highest=3)
 TARGETS: Final[Mapping[str, Mapping[str, Target]]] = {

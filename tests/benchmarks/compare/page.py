@@ -95,7 +95,7 @@ def cells(row: Row, result: RowResult) -> Iterator[tuple[str, ...]]:
         yield (
             row.key,
             f"{row.title}: {figure}",
-            row.unit,
+            row.unit_of(figure),
             _side(compared.klamm, KLAMM, result),
             _side(compared.kafka, KAFKA, result),
             "" if compared.ratio is None else number(compared.ratio),

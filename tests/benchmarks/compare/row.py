@@ -60,6 +60,8 @@ class Work:
     """What its processes held when it had been idle after that."""
     row: str = ""
     is_warm: bool = False
+    is_warm_for_small_batches: bool = False
+    """`warm_up` sends batches of 1 MB, which are too few requests to get the code for a request compiled."""
     _topics: list[str] = field(default_factory=list)
     _named: int = 0
 
@@ -141,12 +143,7 @@ class Row:
     goals: Mapping[str, Goal | None] = field(default_factory=dict)
     """For figures that differ from `goal`."""
     units: Mapping[str, str] = field(default_factory=dict)
-    """For figures that differ from `unit`. Only rows that are not compared have any."""
-
-    @property
-    def more_is_better(self) -> bool:
-        """True for rates; less is better of time, memory and processor time."""
-        return self.unit.endswith("/s")
+    """For figures that differ from `unit`."""
 
     @property
     def how(self) -> str:
@@ -156,6 +153,10 @@ class Row:
     def unit_of(self, figure: str) -> str:
         """The unit of its samples."""
         return self.units.get(figure, self.unit)
+
+    def more_is_better(self, figure: str) -> bool:
+        """True for rates; less is better of time, memory and processor time."""
+        return self.unit_of(figure).endswith("/s")
 
     def goal_of(self, figure: str) -> Goal | None:
         """What is to be reached there."""

@@ -1,10 +1,10 @@
-"""The rows of the comparison, by the numbers of its table, and the curves of the first three."""
+"""The rows of the comparison: those of Kafka's own tools, numbered ones, and variants of the first three."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.compare import rows_cost, rows_many, rows_sdk, rows_throughput, rows_time, rows_transactions
+from benchmarks.compare import rows_cost, rows_many, rows_sdk, rows_throughput, rows_time, rows_tools, rows_transactions
 from benchmarks.compare.row import Goal, Row
 
 RATE: Final = "records/s"
@@ -15,6 +15,17 @@ HALF_THE_TIME: Final = Goal(0.5, at_most=True)
 
 # Rows that share a cluster run in this order: those that want a new one, or break it, have one alone.
 ROWS: Final = (
+    Row(
+        "producer-tool",
+        "kafka-producer-perf-test",
+        3,
+        RATE,
+        None,
+        rows_tools.producer,
+        units={rows_tools.PROCESSOR_TIME: "CPU s/GB"},
+    ),
+    Row("consumer-tool", "kafka-consumer-perf-test", 3, RATE, None, rows_tools.consumer),
+    Row("latency-tool", "kafka-e2e-latency", 3, "ms", None, rows_tools.latency),
     Row("1", "produce, 1 broker, acks=1", 1, RATE, AS_FAST, rows_throughput.produce),
     Row("2", "produce, 3 brokers, RF 3, acks=all", 3, RATE, AS_FAST, rows_throughput.produce_replicated),
     Row("3", "consume from page cache", 1, RATE, AS_FAST, rows_throughput.consume),
@@ -83,7 +94,8 @@ BY_KEY: Final = {row.key: row for row in ROWS}
 
 KILLING: Final = ("8", "9", "10")
 RUN_ORDER: Final = (
-    *("6", "7", "11", "1", "3", "2", "4", "5", "12", "13", "14", "15"),
+    *("6", "7", "consumer-tool", "producer-tool", "latency-tool"),
+    *("11", "1", "3", "2", "4", "5", "12", "13", "14", "15"),
     *("1t", "3t", "2t", "1p", "3p", "2p", "1c", "3c", "2c"),
     *KILLING,
 )

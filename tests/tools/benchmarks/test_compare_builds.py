@@ -252,7 +252,7 @@ def test_a_failed_row_and_an_unknown_one_are_reported(
     run: Callable[[str], int], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run("73d7f18 --rows klamm") == 2
-    assert "no such row: klamm; there are 1 2" in capsys.readouterr().err
+    assert "no such row: klamm; there are producer-tool " in capsys.readouterr().err
     FakeDriver.errors = ["before: ClientError: on purpose"]
     assert run("73d7f18 --rounds 1 --rows 5") == 1
     assert "row 5 failed: before: ClientError: on purpose" in capsys.readouterr().out

@@ -28,8 +28,8 @@ def cells(row: Row, rounds: Sequence[RowResult], *, with_kafka: bool) -> Iterato
         samples = [each.figures.get(figure, {}) for each in rounds]
         sides = [_median(samples, side) for side in (BEFORE, NOW, *([KAFKA] if with_kafka else []))]
         is_time = figure == PROCESSOR_TIME
-        ratio = Spread.of(ratios(samples, more_is_better=row.more_is_better and not is_time))
-        unit = "CPU s" if is_time else row.unit
+        ratio = Spread.of(ratios(samples, more_is_better=row.more_is_better(figure) and not is_time))
+        unit = "CPU s" if is_time else row.unit_of(figure)
         yield (row.key, f"{row.title}: {figure}", unit, *sides[:2], str(ratio or NOTHING), *sides[2:])
 
 
