@@ -5,7 +5,7 @@ VENV ?= .venv
 TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
-.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all wheels compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers lock audit test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick explore-shop chaos damage contract-long test-upgrade docs access-table clean
+.PHONY: help dev run-env same-place cluster-up cluster-down cluster-status cluster-clean demo-failover test test-all wheels compiled test-compiled test-compiled-install test-versions test-kit-tasks test-containers lock audit test-client-warnings test-console test-macos-like test-sdk-faults check proto proto-check proto-compare bench bench-trips bench-scaling bench-build bench-compare soak holes fuzz fuzz-cluster simulate mutants mutants-quick explore-shop chaos damage contract-long test-upgrade docs access-table clean
 
 help:  ## list all targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { \
@@ -200,9 +200,12 @@ bench-trips: dev  ## measure what a new cluster costs a test, beside an earlier 
 bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/scaling.md
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)
 
-bench-compare: dev  ## compare Klamm with Apache Kafka, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, SCALE=0.1 is quicker; COMPILED=1 compares the compiled build with the earlier one; all rows with Apache Kafka update docs/performance.md
+bench-build: dev  ## make the compiled build for bench-compare, unless it is up to date
+	@PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.compiled
+
+bench-compare: dev  ## compare Klamm with Apache Kafka and update docs/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, SCALE=0.1 is quicker
 ifdef BEFORE
-	$(if $(filter-out 0,$(COMPILED)),@$(MAKE) --no-print-directory compiled)
+	$(if $(if $(ROWS),$(filter-out 0,$(COMPILED)),goals),@$(MAKE) --no-print-directory bench-build)
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.builds "$(BEFORE)" $(if $(ROWS),--rows "$(ROWS)") \
 	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SCALE),--scale $(SCALE)) $(if $(SETTINGS),--settings "$(SETTINGS)") \
 	  $(if $(filter-out 0,$(COMPILED)),--compiled) $(if $(filter-out 0,$(KAFKA)),--kafka) \

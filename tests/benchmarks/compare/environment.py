@@ -14,18 +14,21 @@ from pathlib import Path
 import klamm
 import psutil
 from benchmarks.compare import apache_kafka
+from benchmarks.compare.compiled import kind_of_build, klamm_commit
 
 
 def environment() -> dict[str, str]:
     """What a reader needs in order to judge the figures."""
     return {
-        "processor": f"{_processor()}, {os.cpu_count()} cores",
+        "processor": _processor(),
+        "cores": str(os.cpu_count()),
         "memory": f"{psutil.virtual_memory().total / 2**30:.0f} GiB",
         "disk": f"{_file_system()} on {tempfile.gettempdir()}",
         "system": f"{platform.system()} {platform.release()}",
         "Python": _python(),
         "Java": _java(),
         "Klamm": f"{klamm.__version__} {klamm_commit()}".strip(),
+        "build": kind_of_build(Path(klamm.__file__).parent),
         "Apache Kafka": apache_kafka.version(),
         "confluent-kafka": version("confluent-kafka"),
         "kafka-python": version("kafka-python"),
@@ -61,17 +64,3 @@ def _java() -> str:
         return "none"
     said = subprocess.run(["java", "-version"], capture_output=True, text=True, check=False).stderr.splitlines()
     return said[1] if len(said) > 1 else "unknown"
-
-
-def klamm_commit() -> str:
-    """What git calls this build, with "-dirty" if a file outside docs/ has changed; empty outside a repository."""
-    folder = Path(klamm.__file__).parent
-    git = ["git", "-C", str(folder)]
-    try:
-        name, changes = (
-            subprocess.run([*git, *command], capture_output=True, text=True, check=False).stdout.strip()
-            for command in (["describe", "--always"], ["diff", "--name-only", "HEAD", "--", ".", ":!docs"])
-        )
-    except OSError:
-        return ""
-    return f"{name}-dirty" if changes else name

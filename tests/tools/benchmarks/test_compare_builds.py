@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -14,11 +15,11 @@ import pytest
 from benchmarks.compare import klamm_cluster
 from benchmarks.compare.builds import __main__ as program
 from benchmarks.compare.builds import build as build_module
-from benchmarks.compare.builds import ratios, rows
+from benchmarks.compare.builds import goals, ratios, rows
 from benchmarks.compare.builds.build import Build, earlier_build
 from benchmarks.compare.builds.cluster import BuildCluster, BuildError
-from benchmarks.compare.builds.ratios import BEFORE, NOW
-from benchmarks.compare.builds.rows import PROCESSOR_TIME
+from benchmarks.compare.builds.ratios import BEFORE, NOW, PROCESSOR_TIME
+from benchmarks.compare.compiled import COMPILED, INTERPRETED
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row, Sample, Work
 from benchmarks.compare.systems import KAFKA, MakeCluster
@@ -204,7 +205,8 @@ class FakeDriver:
 
     def __init__(self, rows: Sequence[Row], scale: float, systems: Mapping[str, MakeCluster], turns: int) -> None:
         self.runs.append(([row.key for row in rows], list(systems)))
-        self.results = {row.key: one_round([scale], [2 * scale]) for row in rows}
+        others = {side: [scale / 2] for side in (COMPILED, INTERPRETED)}
+        self.results = {row.key: one_round([scale], [2 * scale], **others) for row in rows}
         self.results[rows[0].key].errors = self.errors
 
     def run(self, rounds: int, _: Callable[[], None]) -> None:
@@ -219,14 +221,14 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], int]:
     monkeypatch.setattr(program, "_start_once", lambda _: None)
 
     def main(arguments: str) -> int:
-        monkeypatch.setattr(sys, "argv", ["builds", *arguments.split(" ")])
+        monkeypatch.setattr(sys, "argv", ["builds", *shlex.split(arguments)])
         return program.main()
 
     return main
 
 
 def test_builds_take_turns_in_being_first(run: Callable[[str], int], capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("73d7f18 --rounds 3") == 0
+    assert run("73d7f18 --rounds 3 --rows '1 2 3 5'") == 0
     keys = ["1", "3", "2", "5"]
     assert FakeDriver.runs == [(keys, [BEFORE, NOW]), (keys, [NOW, BEFORE]), (keys, [BEFORE, NOW])]
     assert "2 (2 .. 2)" in capsys.readouterr().out
@@ -256,3 +258,40 @@ def test_a_failed_row_and_an_unknown_one_are_reported(
     FakeDriver.errors = ["before: ClientError: on purpose"]
     assert run("73d7f18 --rounds 1 --rows 5") == 1
     assert "row 5 failed: before: ClientError: on purpose" in capsys.readouterr().out
+
+
+# --- the goals -------------------------------------------------------------------------------------------------------
+
+
+def test_without_rows_each_goal_runs_on_the_builds_that_have_it(
+    run: Callable[[str], int], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(program, "kind_of_build", lambda _: COMPILED)
+    assert run("d2510bbf --rounds 2") == 0
+    assert FakeDriver.runs[:4] == [
+        (["producer-cost"], [BEFORE, COMPILED, INTERPRETED]),
+        (["producer-cost"], [INTERPRETED, COMPILED, BEFORE]),
+        (["request-cost"], [BEFORE, COMPILED]),
+        (["request-cost"], [COMPILED, BEFORE]),
+    ]
+    assert [keys for keys, _ in FakeDriver.runs[4::2]] == [["average-latency"], ["memory"]]
+    assert "0.35" in capsys.readouterr().out
+    assert run("73d7f18 --rounds 1") == 0
+    assert "0.35" not in capsys.readouterr().out, "the goals refer to one build"
+
+
+def test_a_compiled_build_of_other_sources_is_refused(
+    run: Callable[[str], int], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(program, "kind_of_build", lambda _: "compiled from unknown sources")
+    assert run("d2510bbf") == 1
+    assert "make bench-build" in capsys.readouterr().err
+    assert FakeDriver.runs == []
+
+
+def test_a_goal_is_a_ratio_of_medians() -> None:
+    pairs = (([10.0], [6.0]), ([20.0], [4.0]), ([8.0], [8.0]), ([], [1.0]))
+    rounds = [one_round(before, [], compiled=compiled, interpreted=[]) for before, compiled in pairs]
+    compiled, interpreted = goals.cells(goals.ROWS[0], rounds, with_goal=True)
+    assert compiled[3:] == ("10", "6", "0.6", "0.6 (0.2 .. 1)", "at most 0.6", "yes")
+    assert interpreted[3:] == ("-", "-", "-", "-", "at most 0.9", "not measured")

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from benchmarks.compare import klamm_cluster
 
-PYTHON_VARIABLES: Final = ("PYTHONPATH", "PYTHONHOME")
-"""They would let the process import modules of this build."""
+PYTHON_VARIABLES: Final = ("PYTHONPATH", "PYTHONHOME", "PYTHONDONTWRITEBYTECODE")
+"""They would let the process import modules of this build, or make it run without the bytecode that pip writes."""
 
 
 class BuildError(Exception):

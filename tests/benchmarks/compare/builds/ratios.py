@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Final
 
-from benchmarks.compare.builds.rows import PROCESSOR_TIME
 from benchmarks.compare.results import RowResult, Spread, number
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA
@@ -14,6 +13,7 @@ from benchmarks.compare.systems import KAFKA
 BEFORE: Final = "before"
 NOW: Final = "now"
 NOTHING: Final = "-"
+PROCESSOR_TIME: Final = "processor time of the servers"
 
 
 def columns(before: str, now: str, *, with_kafka: bool) -> tuple[str, ...]:

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from benchmarks.compare.builds import goals
+from benchmarks.compare.builds.ratios import PROCESSOR_TIME
 from benchmarks.compare.row import Row, Sample, Work
 from benchmarks.compare.rows_cost import processor_seconds
 from benchmarks.compare.rows_many import restart_of_many
@@ -18,19 +20,19 @@ from benchmarks.compare.rows_sdk import sdk_of_this_build
 from benchmarks.compare.rows_time import leader_failover_by_default
 from benchmarks.compare.table import BY_KEY, RUN_ORDER
 
-PROCESSOR_TIME: Final = "processor time of the servers"
 SDK: Final = "12"
 BY_DEFAULT: Final = Row(
     "8d", "kill -9 of a leader, default settings", 3, "s", None, leader_failover_by_default, needs_warmth=False
 )
 RESTART: Final = replace(BY_KEY["10"], key="10r", title="restart with 5,000 partitions", run=restart_of_many)
-ROWS: Final = {row.key: row for row in (*BY_KEY.values(), BY_DEFAULT, RESTART) if not row.over_tls}
+OWN_ROWS: Final = (BY_DEFAULT, RESTART, *goals.ROWS)
+ROWS: Final = {row.key: row for row in (*BY_KEY.values(), *OWN_ROWS) if not row.over_tls}
 """By their keys, in the order of the table."""
 
 
 def rows_for_builds(keys: set[str]) -> list[Row]:
     """These rows, in the order in which they run."""
-    rows = [ROWS[key] for key in (*RUN_ORDER, BY_DEFAULT.key, RESTART.key) if key in keys]
+    rows = [ROWS[key] for key in (*RUN_ORDER, *(row.key for row in OWN_ROWS)) if key in keys]
     rows = [replace(row, run=sdk_of_this_build) if row.key == SDK else row for row in rows]
     return [_with_processor_time(row) if row.needs_warmth else row for row in rows]
 
