@@ -103,10 +103,11 @@ def decide_epochs(
     latest: EpochEntry | None,
     unsynced_from: int | None,
     committed: int = 0,
+    damaged: Sequence[EpochRun] = (),
 ) -> EpochVerdict:
     """`checkpoint` is None if it is missing, empty or torn. `latest` and `committed`, the end of the committed
     records, are from the folder's checkpoint. A power cut may have hit the batches from `unsynced_from` on. The epochs
-    of `runs` are corrected in place.
+    of `runs` are corrected in place. `damaged` is what the headers of damaged batches say.
     """
     judge = _Judge(runs, checkpoint, latest, committed)
     if checkpoint is not None and all(map(judge.agrees, runs)):
@@ -130,7 +131,7 @@ def decide_epochs(
     if judge.checkpoint is not None:
         return EpochVerdict(judge.checkpoint, False, judge.restamped, cut, doubt_from)
     kept = runs if cut is None else runs[: runs.index(cut)]
-    return EpochVerdict(epochs_of(kept, checkpoint, latest), True, judge.restamped, cut, doubt_from)
+    return EpochVerdict(epochs_of(kept, checkpoint, damaged), True, judge.restamped, cut, doubt_from)
 
 
 def _may_have_come_back(judge: _Judge, index: int) -> bool:
@@ -144,21 +145,27 @@ def _may_have_come_back(judge: _Judge, index: int) -> bool:
 
 
 def epochs_of(
-    runs: Sequence[EpochRun], checkpoint: EpochCache | None = None, latest: EpochEntry | None = None
+    runs: Sequence[EpochRun], checkpoint: EpochCache | None = None, damaged: Sequence[EpochRun] = ()
 ) -> EpochCache:
-    """Returns the epochs of these batches. The checkpoints only fill in where there are none, if they fit.
+    """Returns the epochs of these batches. Between them, the headers of damaged batches and the checkpoint fill in, if
+    they fit.
 
-    Otherwise an epoch begins where the batch before its first one ends: see `PartitionLog.append_as_follower`.
-    After damage that is a guess, so a leader truncates no follower to a damaged offset.
+    Otherwise an epoch begins where the batch before its first one ends: see `PartitionLog.append_as_follower`. After
+    damage that is a guess, and the only safe one. Whole epochs may be hidden there, so a batch of the epoch before may
+    never have been committed, and a repair must not take it. But it may be the only whole copy too, so a leader
+    truncates no follower to a damaged offset.
     """
-    cache = EpochCache()
-    for run in runs:
-        before = cache.latest_epoch
-        start = run.after
-        if latest is not None and before is not None and latest.epoch == run.epoch:
-            start = latest.start_offset if run.after <= latest.start_offset <= run.base_offset else start
-        if checkpoint is not None and run.after < run.base_offset:
-            for entry in checkpoint.between(run.after, run.base_offset + 1):
+    cache, headers = EpochCache(), {each.after: each for each in damaged}
+    for index, run in enumerate(runs):
+        after = min(run.after, runs[index - 1].end_offset) if index else run.after  # a segment may be missing
+        while (header := headers.get(after)) is not None and header.end_offset <= run.base_offset:
+            if not (cache.latest_epoch or 0) <= header.epoch <= run.epoch:
+                break
+            cache.assign(LeaderEpoch(header.epoch), Offset(after))
+            after = header.end_offset
+        before, start = cache.latest_epoch, after
+        if checkpoint is not None and after < run.base_offset:
+            for entry in checkpoint.between(after, run.base_offset + 1):
                 if (before is None or before <= entry.epoch) and entry.epoch <= run.epoch:
                     cache.assign(*entry)
                     start = run.base_offset if checkpoint.epoch_for_offset(run.base_offset) == run.epoch else start

@@ -452,7 +452,8 @@ class _Loader:
                 break
         tail = self._hole_at_end(tail) or tail
         latest, committed = self._last_run.latest_epoch, self._last_run.committed or 0
-        epochs = decide_epochs(self._runs, self._checkpoint, latest, self._unsynced_from, committed)
+        damaged = [run for found in self._scanned.values() for run in found.damaged_runs]
+        epochs = decide_epochs(self._runs, self._checkpoint, latest, self._unsynced_from, committed, damaged)
         if (run := epochs.cut) is not None:
             whole_to = max([self._start, *(each.end_offset for each in self._runs[: self._runs.index(run)])])
             tail = next((each for each in self._damage_after(whole_to) if each.end_offset <= run.base_offset), None)
@@ -770,4 +771,6 @@ class _Loader:
                     if epoch >= 0 and (not earlier or epoch != earlier[-1].epoch):
                         earlier.append(EpochRun(epoch, after, header.base_offset, header.next_offset))
                     after = header.next_offset
+                    if earlier:
+                        earlier[-1].end_offset = after
         return epochs_of(earlier + runs)

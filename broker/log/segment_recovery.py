@@ -31,6 +31,7 @@ class ScannedSegment:
     record_count: int = 0
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
+    damaged_runs: list[EpochRun] = field(default_factory=list)  # one for each header that is left in the ranges
     aborts: list[AbortMarker] = field(default_factory=list)
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
@@ -164,6 +165,10 @@ class SegmentRecovery:
         for each in scan.run():
             if isinstance(each, DamagedRange):
                 found.ranges.append(each)
+                found.damaged_runs += [
+                    EpochRun(left.partition_leader_epoch, left.base_offset, left.base_offset, left.next_offset)
+                    for left in scan.headers_in(each)
+                ]
                 run_limit = -1
                 segment.index_next_batch()
                 continue

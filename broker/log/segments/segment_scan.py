@@ -135,6 +135,16 @@ class SegmentScan:
         """True if there is a whole batch with this base offset at `position`."""
         return base_offset >= self._base_offset and self._check(position, base_offset)[0] is not None
 
+    def headers_in(self, damaged: DamagedRange) -> Iterator[RecordBatchHeader]:
+        """Yields the headers that are left at the front of a range: each fits to what comes before and after it."""
+        position, expected = damaged.position, damaged.first_offset
+        while position < damaged.end_position and (header := self._header(position)) is not None:
+            is_header = header.magic == MAGIC_V2 and header.size_bytes >= HEADER_SIZE and header.last_offset_delta >= 0
+            if not is_header or header.base_offset != expected or not self._leads_on(position, header):
+                return
+            yield header
+            position, expected = position + header.size_bytes, header.next_offset
+
     def has_read_errors_outside(self, ranges: Sequence[DamagedRange]) -> bool:
         """True if `read` has met an unreadable sector that none of these ranges touches, or has given up early."""
         spans = [(each.position // SECTOR_BYTES, (each.end_position - 1) // SECTOR_BYTES) for each in ranges]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
-from klamm.broker.log.epoch_recovery import EpochRun, EpochVerdict, decide_epochs
+from klamm.broker.log.epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of
 
 Pairs = list[tuple[int, int]]
 
@@ -67,3 +67,23 @@ def test_rule_18_old_batches_that_a_power_cut_has_mixed_with_new_ones_end_the_lo
 def test_rule_40_unsynced_batches_win_if_the_folder_knows_their_epoch() -> None:
     verdict = decided([(0, 9)], [(1, 0)], latest=(0, 0), unsynced_from=0)
     assert (verdict.cache.entries, verdict.cut) == (((0, 0),), None)
+
+
+@pytest.mark.parametrize("after", [5, 9], ids=["damaged batches", "a missing segment"])
+@pytest.mark.parametrize(
+    ("headers", "entries"),
+    [
+        ([], ((0, 0), (4, 5))),
+        ([(0, 5, 7), (2, 7, 9)], ((0, 0), (2, 7), (4, 9))),
+        ([(0, 5, 7)], ((0, 0), (4, 7))),
+        ([(0, 7, 9)], ((0, 0), (4, 5))),
+        ([(5, 5, 9)], ((0, 0), (4, 5))),
+        ([(0, 5, 10)], ((0, 0), (4, 5))),
+    ],
+    ids=["none", "all", "the first", "not the first", "too new", "too long"],
+)
+def test_rule_39_an_epoch_reaches_into_damage_only_as_far_as_headers_say(
+    after: int, headers: list[tuple[int, int, int]], entries: Pairs
+) -> None:
+    damaged = [EpochRun(epoch, first, first, end) for epoch, first, end in headers]
+    assert epochs_of([EpochRun(0, 0, 0, 5), EpochRun(4, after, 9, 12)], None, damaged).entries == entries

@@ -41,6 +41,11 @@ class Replicas:
         assert partition is not None
         return partition
 
+    def leads(self, number: int) -> bool:
+        manager = self.world.brokers[BrokerId(number)].manager
+        partition = None if manager is None else manager.partitions.get("t", 0)
+        return partition is not None and partition.leader is not None
+
     def file(self, number: int) -> bytearray:
         broker = self.world.brokers[BrokerId(number)]
         return broker.disk.files[broker.segment("t", 0)].data
@@ -188,31 +193,70 @@ def test_a_follower_that_needs_what_its_leader_lacks_waits_for_the_repair() -> N
     simulated(test)
 
 
-@pytest.mark.parametrize("is_start_known", [True, False], ids=["the folder knows the epoch's start", "nothing does"])
-def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_whole_copy(is_start_known: bool) -> None:
-    """Without its epoch checkpoint, the leader cannot see in the damaged batch where the old epoch ends."""
+async def _restart_without_epochs(replicas: Replicas, offset: int, *, has_header: bool) -> None:
+    """Broker 2 leads again, with a damaged batch and without its epoch checkpoint. Then broker 1 returns."""
+    world, second = replicas.world, replicas.world.brokers[BrokerId(2)]
+    await asyncio.sleep(6)  # the folder's checkpoint is written every five seconds
+    await second.kill()
+    replicas.damage(2, offset)
+    if not has_header:
+        replicas.file(2)[offset * SIZE : (offset + 1) * SIZE] = bytes(SIZE)
+    del second.disk.files["/broker-2/t-0/leader-epoch-checkpoint"]
+    await second.start()
+    await world.until(lambda: replicas.leads(2))
+    await world.brokers[BrokerId(1)].start()
+    await asyncio.sleep(30)
+
+
+@pytest.mark.parametrize("later_epochs", [1, 2])
+@pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
+def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_whole_copy(
+    has_header: bool, later_epochs: int
+) -> None:
+    """Without its epoch checkpoint, only the header of the damaged batch tells the leader where the old epoch ends."""
 
     async def test(replicas: Replicas) -> None:
         world, old = replicas.world, bytes(replicas.file(1))
-        first, second = (world.brokers[BrokerId(number)] for number in (1, 2))
-        await first.kill()
-        await world.until(lambda: replicas[2].leader is not None)
-        for _ in range(3):
-            assert await replicas.produce(2) is ErrorCode.NONE
-        await asyncio.sleep(6)  # the folder's checkpoint is written every five seconds
-        await second.kill()
-        replicas.damage(2, COUNT - 1)
-        for name in ["t-0/leader-epoch-checkpoint"] + ["klamm-checkpoint"] * (not is_start_known):
-            del second.disk.files[f"/broker-2/{name}"]
-        await second.start()
-        await world.until(lambda: second.manager is not None and replicas[2].leader is not None)
-        await first.start()
-        await asyncio.sleep(30)
+        await world.brokers[BrokerId(1)].kill()
+        await _append_in_new_epochs(replicas, [3] * later_epochs)
+        await _restart_without_epochs(replicas, COUNT - 1, has_header=has_header)
         assert replicas.file(1).startswith(old)
-        if is_start_known:
-            assert await replicas.offsets(0, world.partition("t", 0).leader or 0) == list(range(COUNT + 3))
+        if has_header:
+            leader = world.partition("t", 0).leader or 0
+            assert await replicas.offsets(0, leader) == list(range(COUNT + 3 * later_epochs))
             assert replicas.file(1) == replicas.file(2)
         else:
             assert replicas.problems(2) == [ProblemKind.UNREPAIRABLE]
 
     simulated(test, (1, 2))
+
+
+@pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
+def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(has_header: bool) -> None:
+    """The damaged batch is the only one of its epoch, so without the checkpoint no whole batch tells of that epoch."""
+
+    async def test(replicas: Replicas) -> None:
+        world = replicas.world
+        world.cut(1, 2, break_streams=True)
+        assert await replicas.produce(acks=1) is ErrorCode.NONE
+        never_committed = bytes(replicas.file(1)[COUNT * SIZE :])
+        await world.brokers[BrokerId(1)].kill()
+        world.mend_all()
+        await _append_in_new_epochs(replicas, [1, 3])
+        await _restart_without_epochs(replicas, COUNT, has_header=has_header)
+        assert never_committed not in replicas.file(2)
+        assert replicas.problems(2) == [ProblemKind.UNREPAIRABLE]
+
+    simulated(test, (1, 2))
+
+
+async def _append_in_new_epochs(replicas: Replicas, counts: list[int]) -> None:
+    """Broker 2 takes over from broker 1, which is dead, and is restarted between the counts."""
+    second = replicas.world.brokers[BrokerId(2)]
+    for index, count in enumerate(counts):
+        if index:
+            await second.kill()
+            await second.start()
+        await replicas.world.until(lambda: replicas.leads(2))
+        for _ in range(count):
+            assert await replicas.produce(2) is ErrorCode.NONE
