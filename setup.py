@@ -66,6 +66,7 @@ MODULES = (
     "broker/replication/rules/isr",
     "broker/replication/rules/leader",
     "broker/replication/rules/offsets",
+    "broker/replication/streams/encoded_response",
     "broker/replication/streams/follower_session",
     "broker/replication/streams/leader_session",
     "broker/replication/traffic",

@@ -39,7 +39,7 @@ from ..cluster.process.open_files import grpc_connections_max, node_connections_
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
-from ..proto import broker_pb2_grpc, replication_pb2_grpc, transactions_pb2_grpc
+from ..proto import broker_pb2_grpc, transactions_pb2_grpc
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
@@ -680,14 +680,8 @@ class BrokerServer:
             security=partial(security_families, config.listeners_with_logins, self._logins.counts, authorizer),
         )
         for_nodes = self._for_nodes or self._grpc
-        replication_pb2_grpc.add_ReplicationServicer_to_server(
-            ReplicationServicer(
-                self._replica_manager.partitions.streams,
-                self._replica_manager.partitions.get,
-                lambda: not self._lifecycle.silent_s,
-            ),
-            for_nodes,
-        )
+        partitions = self._replica_manager.partitions
+        ReplicationServicer(partitions.streams, partitions.get, lambda: not self._lifecycle.silent_s).add_to(for_nodes)
         transactions_pb2_grpc.add_TransactionsServicer_to_server(self._transactions.servicer, for_nodes)
         self._health = add_standard_services(
             self._grpc, (CLIENT_SERVICE,) if self._for_nodes is not None else (CLIENT_SERVICE, *NODE_SERVICES)

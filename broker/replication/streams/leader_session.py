@@ -25,16 +25,17 @@ from typing import TYPE_CHECKING, Final
 from ....cluster.clock import Clock
 from ....proto.errors import ErrorCode, KafkaStorageError, OffsetOutOfRangeError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, LeaderEpoch, Offset
+from ....proto.records.batch import Buffer
 from ....proto.replication_pb2 import (
     EpochEndOffset,
     ReplicaFetchRequest,
-    ReplicaFetchResponse,
     ReplicaPartitionData,
     ReplicaPosition,
 )
 from ....proto.value import Value
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
+from .encoded_response import EncodedResponse
 
 if TYPE_CHECKING:
     from ..leader_replica import LeaderReplica, PartitionKey
@@ -325,15 +326,17 @@ class LeaderSession:
         if self._ready and self._credit_bytes > 0:
             self._wake()
 
-    def next_response(self) -> ReplicaFetchResponse | None:
-        """The next message; None if there is nothing to send, no credit left, or the last one needs an answer first."""
+    def next_response(self) -> bytes | None:
+        """The next `ReplicaFetchResponse`, encoded; None if there is nothing to send, no credit left, or the last one
+        needs an answer first.
+        """
         if not self._ready or self._credit_bytes <= 0 or self._must_wait():
             return None
         budget = min(RESPONSE_BYTES_MAX, self._credit_bytes)
         sent_bytes = 0
-        response = ReplicaFetchResponse()
+        response = EncodedResponse()
         with_records: list[PartitionKey] = []
-        while self._ready and sent_bytes < budget and len(response.partitions) < RESPONSE_PARTITIONS_MAX:
+        while self._ready and sent_bytes < budget and response.partition_count < RESPONSE_PARTITIONS_MAX:
             key = next(iter(self._ready))
             del self._ready[key]
             position = self._positions[key]
@@ -346,7 +349,8 @@ class LeaderSession:
             del self._positions[key]
             self._lazy.pop(key, None)  # a throttled position can wait for several things
             self._resting.pop(key, None)
-            data = response.partitions.add(
+            records: Buffer = b""
+            data = ReplicaPartitionData(
                 topic_id=key[0],
                 partition=key[1],
                 leader_epoch=position.leader_epoch,
@@ -359,17 +363,18 @@ class LeaderSession:
             elif partition is None:
                 data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
             else:
-                size_bytes = self._fill(data, partition, position, max_bytes)
-                if size_bytes:
-                    self._count(partition, size_bytes)
-                    sent_bytes += size_bytes
+                records = self._fill(data, partition, position, max_bytes)
+                if records:
+                    self._count(partition, len(records))
+                    sent_bytes += len(records)
                     with_records.append(key)
-        if not response.partitions:
+            response.add(data, records)
+        if not response.partition_count:
             return None
         self._credit_bytes -= sent_bytes
         if sent_bytes <= SMALL_BYTES and not self._ready:
             self._await_response(with_records)
-        return response
+        return response.to_bytes()
 
     # --- throttled partitions --------------------------------------------------------------------------------
 
@@ -437,8 +442,8 @@ class LeaderSession:
         self._unanswered.clear()
         return False
 
-    def _fill(self, data: ReplicaPartitionData, partition: Partition, position: Position, max_bytes: int) -> int:
-        """Answers one position; returns the bytes of records in the answer. There are none if `max_bytes` is 0."""
+    def _fill(self, data: ReplicaPartitionData, partition: Partition, position: Position, max_bytes: int) -> Buffer:
+        """Answers one position, and returns the records that go with `data`. There are none if `max_bytes` is 0."""
         leader = partition.leader
         if partition.log.log_start_offset:
             _fill_log_start(data, partition)
@@ -446,19 +451,19 @@ class LeaderSession:
         found = self._refusal(partition, position) or _error_or_divergence(partition, position, self.broker_id)
         if isinstance(found, ErrorCode):
             data.error_code = found
-            return 0
+            return b""
         if found is not None and _is_damaged_at(partition, found.end_offset):
             # Where an epoch ends may be a guess there, and the follower may have the only whole copy (rule 39). It
             # could not copy anything before the repair anyway.
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-            return 0
+            return b""
         if found is not None:
             data.diverging_epoch.CopyFrom(found)
             data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
-            return 0
+            return b""
         if position.copies_anew:
             partition.compaction.answer_copy_anew(data, self.broker_id, position.fetch_offset)
-            return 0
+            return b""
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)
             if data.confirm_round:
@@ -467,13 +472,13 @@ class LeaderSession:
         if log.offset_gaps.allowed:
             partition.compaction.fill(data)
         if position.fetch_offset >= log.log_end_offset or not max_bytes:
-            return 0
+            return b""
         data.offset_gaps = log.offset_gaps.allowed
         if data.offset_gaps:  # records past the log end were cut off by an unclean election
             data.cleaned_by = min(max(log.cleaned_to, log.cleaned_by), log.log_end_offset)
             data.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(data.cleaned_by - 1) or 0
         try:
-            records = log.read(
+            return log.view(
                 position.fetch_offset,
                 max_bytes=min(max_bytes, PARTITION_BYTES_MAX),
                 end_offset=log.log_end_offset,
@@ -484,10 +489,7 @@ class LeaderSession:
         except KafkaStorageError as error:
             partition.suspend(error)
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-        else:
-            data.records = records
-            return len(records)
-        return 0
+        return b""
 
     def _refusal(self, partition: Partition, position: Position) -> ErrorCode | None:
         if partition.failure is not None:

@@ -19,6 +19,7 @@ from ....proto import replication_pb2_grpc
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import (
+    DESCRIPTOR,
     FetchRangeRequest,
     FetchRangeResponse,
     HighWatermarksRequest,
@@ -51,8 +52,8 @@ class ServerStream(Protocol):
     async def read(self) -> ReplicaFetchRequest | None:
         """The next message; None once the follower is gone."""
 
-    async def write(self, response: ReplicaFetchResponse, /) -> None:
-        """Returns once the transport has taken the message."""
+    async def write(self, response: bytes, /) -> None:
+        """Returns once the transport has taken the message, an encoded `ReplicaFetchResponse`."""
 
 
 class _OpenStream:
@@ -97,7 +98,7 @@ class _OpenStream:
             while self.ended is None and (response := session.next_response()) is not None:
                 await self.stream.write(response)
         if self.ended is not ErrorCode.NONE:
-            await self.stream.write(ReplicaFetchResponse(error_code=self.ended))
+            await self.stream.write(_refusal(self.ended))
 
     def close(self) -> None:
         if self._timer is not None:
@@ -139,7 +140,7 @@ class ReplicationStreams:
         if self._is_stale(broker_id, broker_epoch) or (
             before is not None and before.session is not None and before.session.broker_epoch > broker_epoch
         ):
-            await stream.write(ReplicaFetchResponse(error_code=ErrorCode.STALE_BROKER_EPOCH))
+            await stream.write(_refusal(ErrorCode.STALE_BROKER_EPOCH))
             return
         if before is not None:
             # A follower has one stream: messages of the older one are outdated.
@@ -223,6 +224,10 @@ class ReplicationStreams:
             open_stream.end(ErrorCode.NONE)
 
 
+def _refusal(error: ErrorCode) -> bytes:
+    return ReplicaFetchResponse(error_code=error).SerializeToString()
+
+
 async def _until_first_ends(*work: Awaitable[None]) -> None:
     """Runs both until one ends, then stops the other; raises what the one raised."""
     tasks = [asyncio.ensure_future(each) for each in work]
@@ -247,7 +252,7 @@ class _GrpcServerStream:
         message = await self._context.read()
         return message if isinstance(message, ReplicaFetchRequest) else None
 
-    async def write(self, response: ReplicaFetchResponse, /) -> None:
+    async def write(self, response: bytes, /) -> None:
         await self._context.write(response)
 
 
@@ -264,6 +269,13 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self._has_controller_contact = has_controller_contact
         self._streams = streams
         self._partition_of = partition_of
+
+    def add_to(self, server: grpc.aio.Server) -> None:
+        """Like the generated function, except that `Replicate` writes responses that are already encoded."""
+        service = DESCRIPTOR.services_by_name["Replication"].full_name
+        replicate = grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString)
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"Replicate": replicate}),))
+        replication_pb2_grpc.add_ReplicationServicer_to_server(self, server)  # the first handler of a method wins
 
     async def HighWatermarks(
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]

@@ -473,10 +473,11 @@ class History:
         with patch.object(leader_session, "PARTITION_BYTES_MAX", bytes_max):
             answering.receive(asking.request(broker.epoch, [partition.key], credit_bytes=1 << 20))
             answering.release_lazy()
-            response = answering.next_response()
+            encoded = answering.next_response()
         answering.close()
-        if response is None:
+        if encoded is None:
             return False
+        response = ReplicaFetchResponse.FromString(encoded)
         if hold:
             broker.held.append((there.broker_id, response))
         else:

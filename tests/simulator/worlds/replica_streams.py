@@ -113,9 +113,9 @@ class SimulatedStream:
         data = await self._up.receive()
         return None if data is None else ReplicaFetchRequest.FromString(data)
 
-    async def server_write(self, response: ReplicaFetchResponse) -> None:
+    async def server_write(self, response: bytes) -> None:
         if not self.broken:
-            self._down.send(response.SerializeToString())
+            self._down.send(response)
         await asyncio.sleep(0)
 
 
@@ -126,7 +126,7 @@ class _ServerEnd:
     async def read(self) -> ReplicaFetchRequest | None:
         return await self._stream.server_read()
 
-    async def write(self, response: ReplicaFetchResponse, /) -> None:
+    async def write(self, response: bytes, /) -> None:
         await self._stream.server_write(response)
 
 

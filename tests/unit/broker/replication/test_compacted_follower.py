@@ -22,7 +22,7 @@ from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.partition import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
-from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaPartitionData
+from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse, ReplicaPartitionData
 from unit.broker.replication.streams.test_leader_session import Host
 
 
@@ -344,7 +344,7 @@ def copy(
     )
     answering.receive(asking.request(BrokerEpoch(1), [follower.key], credit_bytes=1 << 20))
     while (response := answering.next_response()) is not None:
-        received = asking.receive(response)
+        received = asking.receive(ReplicaFetchResponse.FromString(response))
         assert not received.ask_later
         meanwhile()
         if bytes_max is not None and follower.log.size_bytes >= bytes_max:

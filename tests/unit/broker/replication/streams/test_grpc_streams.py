@@ -29,7 +29,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.metadata_pb2 import Endpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPosition
-from klamm.proto.replication_pb2_grpc import ReplicationStub, add_ReplicationServicer_to_server
+from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.proto.transport.channels import broker_server
 
 TOPIC_ID = UUID(int=77).bytes
@@ -61,7 +61,7 @@ class Node:
 
     async def listen(self) -> None:
         self.server = broker_server()
-        add_ReplicationServicer_to_server(ReplicationServicer(self.manager.partitions.streams), self.server)
+        ReplicationServicer(self.manager.partitions.streams).add_to(self.server)
         self.port = self.server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self.server.start()
 

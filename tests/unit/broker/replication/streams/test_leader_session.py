@@ -37,7 +37,7 @@ from klamm.proto.identifiers import (
     TopicIdPartition,
     TopicPartition,
 )
-from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPartitionData, ReplicaPosition
+from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 
 TOPIC_ID = UUID(int=3)
 
@@ -143,7 +143,7 @@ class SessionFixture:
 
     def responses(self) -> list[ReplicaPartitionData]:
         response = self.session.next_response()
-        return [] if response is None else list(response.partitions)
+        return [] if response is None else list(ReplicaFetchResponse.FromString(response).partitions)
 
 
 def at(
