@@ -2,7 +2,7 @@
 
 By default, gRPC's EventEngine reads them in a pool of threads. A message from a leader then wakes three threads of its
 follower, one after another: one of the pool, the one that waits for results, and the event loop. Without the first, a
-replicated record reaches consumers a fifth sooner on two cores (docs/performance.md).
+replicated record reaches consumers a fifth sooner on two cores (a median of 1.8 ms against 2.3 ms).
 
 gRPC calls this switch an experiment, and removes such switches in time. It prints an error for one that it does not
 know, so versions that nobody has tried keep their default.
