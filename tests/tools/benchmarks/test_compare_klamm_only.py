@@ -11,7 +11,7 @@ from benchmarks.compare.systems import KLAMM
 
 
 def test_every_row_has_its_own_key_and_is_described() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "performance.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "benchmarks" / "README.md").read_text(encoding="utf-8")
     assert len(klamm_only.BY_KEY) == len(table.ROWS) + len(klamm_only.OWN_ROWS)
     assert klamm_only.TARGETS.keys() <= klamm_only.BY_KEY.keys()
     for row in klamm_only.OWN_ROWS:
