@@ -203,7 +203,7 @@ bench-scaling: dev  ## measure workers, and how costs grow with partitions, clie
 bench-build: dev  ## make the compiled build for bench-compare, unless it is up to date
 	@PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.compiled
 
-bench-compare: dev  ## compare Klamm with Apache Kafka and update docs/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, SCALE=0.1 is quicker
+bench-compare: dev  ## compare the compiled build with Apache Kafka and update docs/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, ADD=1 keeps earlier rounds, SCALE=0.1 is quicker
 ifdef BEFORE
 	$(if $(if $(ROWS),$(filter-out 0,$(COMPILED)),goals),@$(MAKE) --no-print-directory bench-build)
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.builds "$(BEFORE)" $(if $(ROWS),--rows "$(ROWS)") \
@@ -211,9 +211,9 @@ ifdef BEFORE
 	  $(if $(filter-out 0,$(COMPILED)),--compiled) $(if $(filter-out 0,$(KAFKA)),--kafka) \
 	  $(if $(filter-out 0,$(SCRAPED)),--scraped) $(if $(TURNS),--turns $(TURNS))
 else
-	@case " $(or $(ROWS),12) " in *" 12 "*) $(MAKE) --no-print-directory compiled;; esac
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \
-	  --scale $(or $(SCALE),1) --publish
+	@$(MAKE) --no-print-directory bench-build
+	PYTHONPATH="$(CURDIR)/build/compiled:tests" $(BIN)/python -m benchmarks.compare --rows "$(ROWS)" \
+	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(filter-out 0,$(ADD)),--add) --scale $(or $(SCALE),1) --publish
 endif
 
 explore-shop: dev  ## let the explorer search examples/shop for each of its four planted bugs, and for one in the mended shop

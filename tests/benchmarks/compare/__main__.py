@@ -1,25 +1,22 @@
 """`make bench-compare`: the same work against Klamm and Apache Kafka, by turns, on this machine.
 
-By default each row runs 5 rounds, the curves 3. A whole run takes well over an hour, half of it for row 10. It can be
-split into parts, because the results of a row are kept until it is measured again (with any number of rounds):
+It measures the build that `import klamm` finds, which nodes and clients inherit. `make bench-compare` puts the compiled
+build (compiled.py) first on PYTHONPATH, and only that build is published.
 
-    PYTHONPATH=tests python -m benchmarks.compare --rows "6 7 11 2 4 8 9"
-    PYTHONPATH=tests python -m benchmarks.compare --rows "1 3 5 12"
-    PYTHONPATH=tests python -m benchmarks.compare --rows "10"
-    PYTHONPATH=tests python -m benchmarks.compare --rows "1p 2p 3p 1c 2c 3c"
-    PYTHONPATH=tests python -m benchmarks.compare --pages
+By default each row runs 5 rounds, the curves 3, which takes more than two hours. It can be split into parts:
 
-Commit everything before the first part: the page names the commit with which each row was measured, with "-dirty" if a
-file outside docs/ had changed. Until they are published the results are in build/, which `make clean` removes. They are
-saved each time that rows which share a cluster have run on both systems.
+    make bench-compare ROUNDS=1                   # every row once
+    make bench-compare ROUNDS=2 ROWS="1 2" ADD=1  # two more rounds of these; without ADD they replace the earlier ones
 
-`--pages` measures nothing: it writes docs/performance.md, its charts, and docs/performance.json, to which the next part
-adds its results. `--publish` does the same after a run. Both refuse to write a page from which rows would be missing.
+Results are saved in build/, which `make clean` removes, each time that rows which share a cluster have run on both
+systems. `--publish` then writes docs/performance.md, its chart and docs/performance.json, if all rows have been
+measured on one machine and one build. `--pages` does that without measuring. Any change outside docs/, tests/ and
+*.md makes another build.
 
 `--scale 0.1` does a tenth of the work, for a quick look. `--systems klamm` is `make bench`: it needs no Java, and has
 more rows and another table (klamm_only.py). Neither is ever published, and their results go to a separate file.
 
-Exit code 1 if a row failed or the page was refused. builds/ compares with an earlier build of Klamm instead.
+Exit code 1 if a row failed or `--pages` was refused. builds/ compares with an earlier build of Klamm instead.
 """
 
 from __future__ import annotations
@@ -32,7 +29,9 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.compare import klamm_only, page, results
+from benchmarks.compare.compiled import COMPILED
 from benchmarks.compare.driver import Driver
+from benchmarks.compare.environment import environment
 from benchmarks.compare.page import COLUMNS, IncompleteError, cells, publish
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.systems import KLAMM, SYSTEMS
@@ -61,8 +60,14 @@ def main() -> int:
     stored = results.merge(results.load(DOCS / page.RESULTS) if is_whole else {}, results.load(out))
     if arguments.pages:
         return _publish(stored)
+    build = environment()["build"]
+    if is_whole and build != COMPILED:
+        print(f"Klamm is {build}; make bench-compare measures the compiled build", file=sys.stderr)
+        return 2
     began = time.monotonic()
     driver = Driver(klamm_only.in_run_order(set(keys)), arguments.scale, {name: SYSTEMS[name] for name in systems})
+    if arguments.add:
+        driver.resume(stored)
     driver.run(arguments.rounds, lambda: results.save(out, results.merge(stored, driver.results)))
     columns, cells_of, title = (
         (klamm_only.COLUMNS, klamm_only.cells, "Klamm")
@@ -70,13 +75,14 @@ def main() -> int:
         else (COLUMNS, cells, "Klamm beside Apache Kafka")
     )
     lines = [line for key, row in known.items() if key in driver.results for line in cells_of(row, driver.results[key])]
-    print_table(columns, lines, title=f"{title}, {time.monotonic() - began:.0f} s")
+    print_table(columns, lines, title=f"{title}, {build}, {time.monotonic() - began:.0f} s")
     for key, result in driver.results.items():
         for error in result.errors:
             print(f"row {key} failed: {error}")
     print(f"kept in {out}")
-    refused = _publish(results.merge(stored, driver.results)) if arguments.publish and is_whole else 0
-    return 1 if driver.failed else refused
+    if arguments.publish and is_whole:
+        _publish(results.merge(stored, driver.results))  # a part that leaves other rows to be measured has not failed
+    return 1 if driver.failed else 0
 
 
 def _publish(stored: Mapping[str, RowResult]) -> int:
@@ -98,12 +104,13 @@ def _arguments() -> argparse.Namespace:
         "--rows", default="", help=f"which rows, in quotes (default: {' '.join(BY_KEY)}); for Klamm alone also: {own}"
     )
     parser.add_argument("--rounds", type=int, help="how often each row runs (default: its own number, mostly 5 or 3)")
+    parser.add_argument("--add", action="store_true", help="add to earlier rounds of the same machine and build")
     parser.add_argument("--scale", type=float, default=1.0, help="the share of the work to do (default: %(default)s)")
     parser.add_argument("--systems", default=" ".join(SYSTEMS), help="which systems, in quotes (default: %(default)s)")
     parser.add_argument(
         "--out", type=Path, help=f"file for the results (default: {RESULTS}, or {QUICK_RESULTS.name} beside it)"
     )
-    parser.add_argument("--publish", action="store_true", help="then write docs/performance.md, its charts and results")
+    parser.add_argument("--publish", action="store_true", help="then write docs/performance.md, its chart and results")
     parser.add_argument("--pages", action="store_true", help="write them from earlier results; measure nothing")
     return parser.parse_args()
 

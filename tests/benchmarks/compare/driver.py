@@ -1,4 +1,9 @@
-"""Runs rows against each of several systems by turns, round after round."""
+"""Runs rows against each of several systems by turns, round after round.
+
+Rows with the same number of brokers share a cluster, and each round starts new clusters. With one broker, the clusters
+of all systems are up at the same time. A cluster is warmed up (`Work.warm_up`) before its first row that measures
+throughput, latency or processor time.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +12,8 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
@@ -43,7 +50,17 @@ class Driver:
         self._systems = systems
         now = datetime.now(UTC).isoformat(timespec="seconds")
         machine = environment()
-        self._results = {row.key: RowResult(now, scale, machine, systems=list(systems)) for row in self._rows}
+        self._results = {
+            row.key: RowResult(now, scale, machine, systems=list(systems), how=f"{row.title}. {row.how}")
+            for row in self._rows
+        }
+
+    def resume(self, earlier: Mapping[str, RowResult]) -> None:
+        """Keeps the samples of earlier rounds, if they are of the same work, machine and build."""
+        for key, new in self._results.items():
+            old = earlier.get(key)
+            if old is not None and old.is_whole and new.is_whole and old.environment == new.environment:
+                self._results[key] = replace(deepcopy(old), measured=new.measured)
 
     @property
     def results(self) -> dict[str, RowResult]:
@@ -57,8 +74,8 @@ class Driver:
         rounds_max = max(rounds_of.values())
         for number in range(rounds_max):
             rows = [row for row in self._rows if number < rounds_of[row.key]]
-            systems = list(self._systems)[:: 1 if number % 2 == 0 else -1]
             for group in _groups(rows):
+                systems = list(self._systems)[:: 1 if self._results[group[0].key].rounds % 2 == 0 else -1]
                 what = f"rows {' '.join(row.key for row in group)}"
                 if rounds_max > 1:
                     what = f"round {number + 1} of {rounds_max}: {what}"
@@ -180,6 +197,7 @@ class Driver:
             result.seconds += time.monotonic() - began
             for sample in samples if is_done or row.in_parts else ():
                 result.add(sample.figure, sample.side or work.cluster.name, sample.value)
+                result.units[sample.figure] = row.unit_of(sample.figure)
 
     def _fail(self, row: Row, system: str, error: Exception) -> None:
         _log(f"row {row.key} FAILED: {system}: {_describe(error)}")

@@ -48,7 +48,7 @@ class Target:
         return ", ".join(f"{words} {number(bound)}" for words, bound in bounds.items() if bound is not None)
 
 
-_row = partial(Row, goal=None, needs_warmth=False, rounds=3)
+_row = partial(Row, needs_warmth=False, rounds=3)
 _idle_row = partial(_row, units=rows_idle.UNITS, alone=True)
 OWN_ROWS: Final = (
     _row("sdk", "SDK", 3, table.RATE, run=rows_sdk_cluster.throughput),

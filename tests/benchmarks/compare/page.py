@@ -1,141 +1,174 @@
 """Writes the generated part of docs/performance.md, between two marks; the text around them is written by hand.
 
-The results are in performance.json beside the page. They are in the repository, so that one row can be measured again
-on any machine and the page still has the others.
+The page has one short table. Its lines are fixed here, whatever the results are, and figures outside it in which Klamm
+is behind are named below it. All samples are in performance.json beside the page.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from statistics import mode
+from typing import Final, NamedTuple
 
-from benchmarks.compare.charts import draw
+from benchmarks.compare.charts import Bar, bar_chart
+from benchmarks.compare.compiled import COMPILED
 from benchmarks.compare.results import Comparison, RowResult, Spread, number, save
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, KLAMM
-from benchmarks.compare.table import ROWS
+from benchmarks.compare.table import BY_KEY, ROWS
 
-COLUMNS: Final = ("#", "work", "unit", "Klamm", "Apache Kafka", "ratio", "goal", "reached")
+COLUMNS: Final = ("#", "work", "unit", "Klamm", "Apache Kafka", "advantage")
 BEGIN: Final = "<!-- what follows is written by make bench-compare -->"
 END: Final = "<!-- up to here -->"
 RESULTS: Final = "performance.json"
-METHOD: Final = """`make bench-compare` runs all rows, and `make bench-compare ROWS="1 5" ROUNDS=5` only some. A new
-measurement of a row replaces its last one. All samples are in [performance.json](performance.json).
+CHART: Final = "performance.svg"
+CHART_TITLE: Final = "How many times better Klamm is than Apache Kafka"
+LOSSES_NAMED_MAX: Final = 4
 
-The systems take turns: Klamm goes first in one round, Apache Kafka in the next. Rows with the same number of brokers
-share a cluster, and each round starts new clusters. With one broker, both clusters are up at the same time, and each
-row runs first on one, then on the other. The speed of a shared machine may change within minutes, while an idle
-cluster takes only a few hundredths of a processor.
 
-Everything runs on one machine and talks over loopback; all log folders are on one disk. Each node is both broker and
-controller, in one process. There are three nodes, or one. Apache Kafka runs in KRaft mode from its published jars,
-with the settings of its config/server.properties and with a heap of 1 GB and the garbage collector of its start
-script. Its own log, the log of the garbage collector and JMX are off. Klamm has its default settings, except that
-`__consumer_offsets` has one replica, as in Kafka's config/server.properties. With three brokers, `__transaction_state`
-has three replicas in both systems.
+class Line(NamedTuple):
+    """A line of the page's table, and a bar of the chart."""
 
-Java needs a warm-up, so each cluster gets one before its first row that measures throughput, latency or processor
-time: 200,000 records of 1 KB are produced and consumed at least 4 times, until two turns in a row were less than a
-tenth faster than the best before them, but for no more than 30 s."""
-FAILED: Final = "These rounds failed. They do not count, except for what row 10 had measured before it failed:"
-TITLE: Final = """# Performance
+    key: str
+    figure: str
+    name: str
 
-Klamm compared with Apache Kafka: the same work, by turns, on one machine.
-"""
+
+LINES: Final = (
+    Line("producer-tool", "throughput", "kafka-producer-perf-test"),
+    Line("producer-tool", "processor time", "kafka-producer-perf-test, brokers' processor time"),
+    Line("consumer-tool", "throughput", "kafka-consumer-perf-test"),
+    Line("latency-tool", "average", "kafka-e2e-latency, average"),
+    Line("latency-tool", "99th percentile", "kafka-e2e-latency, 99th percentile"),
+    Line("1", "1 KB", "produce large batches, one broker"),
+    Line("2", "1 KB", "produce large batches"),
+    Line("2t", "1 KB", "produce large batches over TLS"),
+    Line("15", "1 KB", "produce in transactions of 100 ms"),
+    Line("3", "1 consumer", "consume, one broker"),
+    Line("5", "1 in flight", "one 100 B record at a time, one broker"),
+    Line("12", "produce beside confluent-kafka at Apache Kafka", "Klamm's producer against confluent-kafka"),
+    Line("12", "consume beside confluent-kafka at Apache Kafka", "Klamm's consumer against confluent-kafka"),
+    Line("7", "10 s after 1 GB, shared pages once", "memory after 1 GB of traffic"),
+    Line("6", "start to first acked record", "start a new cluster"),
+    Line("10", "restart", "restart with 5,000 partitions"),
+    Line("8", "kill to next acked record", "failover after kill -9 of a leader"),
+    Line("9", "kill to next created topic", "failover after kill -9 of the controller"),
+)
 
 
 class IncompleteError(Exception):
-    """The page would lack rows."""
+    """The results are not fit for the page."""
 
 
 def publish(docs: Path, stored: Mapping[str, RowResult]) -> None:
-    """Writes the page, the charts that it shows, and the results.
+    """Writes the page, the README's chart, and the results.
 
-    :raises IncompleteError: a row has not been measured whole; all stays as it is.
+    :raises IncompleteError: not all rows have been measured on one machine and one compiled build; nothing is written.
     """
-    lacking = [row.key for row in ROWS if row.key not in stored or not stored[row.key].is_whole]
-    if lacking:
+    if lacking := _lacking(stored):
         raise IncompleteError(
-            f"{docs / 'performance.md'} stays as it is: these rows have not been measured whole, with both systems: "
-            f"{' '.join(lacking)}. Run them too; what was measured is kept"
+            f"these rows have not been measured whole, with both systems, on the machine and the compiled build of "
+            f"the latest run: {' '.join(lacking)}. Run them too; what was measured is kept"
         )
-    charts = draw(docs, stored)
     path = docs / "performance.md"
-    before, after = TITLE, ""
-    if path.exists():
-        before, found, rest = path.read_text(encoding="utf-8").partition(BEGIN)
-        if found:
-            after = rest.partition(END)[2]
-    content = f"{before.rstrip()}\n\n{BEGIN}\n\n{generated(stored, charts)}\n{END}\n{after.lstrip(chr(10))}"
-    path.write_text(content, encoding="utf-8")
-    save(docs / RESULTS, stored)
+    before, _, rest = path.read_text(encoding="utf-8").partition(BEGIN)
+    path.write_text(f"{before}{BEGIN}\n\n{generated(stored)}\n\n{END}{rest.partition(END)[2]}", encoding="utf-8")
+    bars = [Bar(line.name, _advantage(stored, line.key, line.figure) or 1.0) for line in LINES]
+    (docs / CHART).write_text(bar_chart(CHART_TITLE, bars), encoding="utf-8")
+    save(docs / RESULTS, {row.key: stored[row.key] for row in ROWS})
 
 
-def generated(stored: Mapping[str, RowResult], charts: Mapping[str, str]) -> str:
-    """The table, the charts (title by file), how each row is run, and on which machine."""
-    parts = ["\n".join(_table(stored))]
-    parts += [f"![{title}]({file})" for file, title in charts.items()]
-    failed = [f"* row {key}: {error}" for key, result in stored.items() for error in result.errors]
-    if failed:
-        parts.append("\n".join([FAILED, "", *failed]))
-    parts.append("\n".join(_how(stored)))
-    parts.append("## Where and when")
-    parts += environments({row.key: stored[row.key] for row in ROWS if row.key in stored})
-    return "\n\n".join(parts) + "\n"
+def generated(stored: Mapping[str, RowResult]) -> str:
+    """The table, how it was measured, and the losses and failures that it does not show."""
+    rounds = mode(stored[line.key].rounds for line in LINES)
+    parts = ["\n".join(_table(stored, rounds)), _conditions(stored, rounds), _other_losses(stored)]
+    if failures := sum(len(stored[row.key].errors) for row in ROWS):
+        parts.append(f"Failed runs, which that file lists too: {failures}.")
+    return "\n\n".join(parts)
 
 
 def cells(row: Row, result: RowResult) -> Iterator[tuple[str, ...]]:
-    """A line of the table for each figure of a row."""
+    """A line for each figure of a row, for the terminal."""
     if not result.figures:
-        sides = tuple(result.missing.get(side, "failed") for side in (KLAMM, KAFKA))
-        yield (row.key, row.title, row.unit, *sides, "", str(row.goal or ""), "not measured")
+        yield (row.key, row.title, row.unit, *(result.missing.get(side, "failed") for side in (KLAMM, KAFKA)), "")
     for figure, samples in result.figures.items():
-        compared = Comparison.of(figure, samples, row.goal_of(figure))
+        compared = Comparison.of(figure, samples)
+        advantage = compared.advantage(more_is_better=row.more_is_better(figure))
         yield (
             row.key,
             f"{row.title}: {figure}",
             row.unit_of(figure),
-            _side(compared.klamm, KLAMM, result),
-            _side(compared.kafka, KAFKA, result),
-            "" if compared.ratio is None else number(compared.ratio),
-            str(compared.goal or ""),
-            compared.verdict,
+            str(compared.klamm or result.missing.get(KLAMM, "-")),
+            str(compared.kafka or result.missing.get(KAFKA, "-")),
+            "" if advantage is None else number(advantage),
         )
 
 
-def _side(spread: Spread | None, side: str, result: RowResult) -> str:
-    return str(spread) if spread is not None else result.missing.get(side, "-")
+def _lacking(stored: Mapping[str, RowResult]) -> list[str]:
+    """The keys of the rows that must be measured before the page can be written."""
+    latest = max(stored.values(), key=lambda result: result.measured).environment if stored else {}
+
+    def is_fit(key: str) -> bool:
+        return (
+            key in stored
+            and stored[key].is_whole
+            and stored[key].environment == latest
+            and latest.get("build") == COMPILED
+            and all(_advantage(stored, key, line.figure) for line in LINES if line.key == key)
+        )
+
+    return [row.key for row in ROWS if not is_fit(row.key)]
 
 
-def _table(stored: Mapping[str, RowResult]) -> Iterator[str]:
-    yield "Median (lowest .. highest) of all rounds. The ratio is Klamm's median divided by Apache Kafka's."
-    yield ""
-    yield f"| {' | '.join(COLUMNS)} | Python |"
-    yield f"| {' | '.join('---' for _ in COLUMNS)} | --- |"
-    for row in ROWS:
-        if row.key in stored:
-            for line in cells(row, stored[row.key]):
-                yield f"| {' | '.join(line)} | {stored[row.key].python} |"
+def _advantage(stored: Mapping[str, RowResult], key: str, figure: str) -> float | None:
+    compared = Comparison.of(figure, stored[key].figures.get(figure, {}))
+    return compared.advantage(more_is_better=BY_KEY[key].more_is_better(figure))
 
 
-def _how(stored: Mapping[str, RowResult]) -> Iterator[str]:
-    yield "## How each row is run"
-    yield ""
-    yield METHOD
-    for row in ROWS:
-        if row.key in stored:
-            rounds = stored[row.key].rounds
-            yield ""
-            yield f"**Row {row.key}, {row.title}** ({rounds} round{'s' if rounds > 1 else ''}). {row.how}"
+def _table(stored: Mapping[str, RowResult], usual_rounds: int) -> Iterator[str]:
+    yield f"| {' | '.join(COLUMNS[1:])} |"
+    yield "| --- | --- | --- | --- | --- |"
+    for key, figure, name in LINES:
+        result, advantage = stored[key], _advantage(stored, key, figure) or 1.0
+        note = "" if result.rounds == usual_rounds else f" ({_rounds(result.rounds)})"
+        klamm, kafka = (_spread(result.figures[figure][side]) for side in (KLAMM, KAFKA))
+        times = f"**{advantage:.2f}**" if advantage < 1 else number(advantage)
+        yield f"| {name}{note} | {BY_KEY[key].unit_of(figure)} | {klamm} | {kafka} | {times} |"
 
 
-def environments(stored: Mapping[str, RowResult]) -> Iterator[str]:
-    """A paragraph for each machine and build, with the rows that ran there."""
-    by_environment: dict[tuple[tuple[str, str], ...], list[str]] = {}
-    for key, result in stored.items():
-        by_environment.setdefault(tuple(result.environment.items()), []).append(key)
-    for what, keys in by_environment.items():
-        measured = sorted({stored[key].measured for key in keys})
-        when = measured[0] if len(measured) == 1 else f"{measured[0]} to {measured[-1]}"
-        yield f"Rows {', '.join(keys)}, {when}: {'; '.join(f'{name} {value}' for name, value in what)}."
+def _spread(samples: list[float]) -> str:
+    spread = Spread.of(samples)
+    assert spread is not None
+    ends = f" ({number(spread.least)}..{number(spread.most)})" if spread.count > 1 else ""
+    return number(spread.median) + ends
+
+
+def _rounds(count: int) -> str:
+    return f"{count} round{'s' * (count != 1)}"
+
+
+def _conditions(stored: Mapping[str, RowResult], rounds: int) -> str:
+    result = stored[LINES[0].key]
+    used = result.environment
+    return (
+        f"Medians (lowest..highest) of {_rounds(rounds)} unless a line says otherwise, measured on "
+        f"{result.measured[:10]} on {used['cores']} cores ({used['processor']}) with Klamm {used['Klamm']}, "
+        f"{used['build']} for Python {used['Python'].partition(',')[0]}, and Apache Kafka {used['Apache Kafka']}."
+    )
+
+
+def _other_losses(stored: Mapping[str, RowResult]) -> str:
+    shown = {(line.key, line.figure) for line in LINES}
+    others = [
+        (advantage, f"{row.title}: {figure}")
+        for row in ROWS
+        for figure in stored[row.key].figures
+        if (row.key, figure) not in shown and (advantage := _advantage(stored, row.key, figure))
+    ]
+    losses = [f"* {name} (**{advantage:.2f}**)" for advantage, name in sorted(others) if advantage < 1]
+    text = f"[{RESULTS}]({RESULTS}) has all samples, says how each is measured, and has {len(others)} more figures."
+    if not losses:
+        return f"{text} Klamm is behind in none of those."
+    which = ", most of all in" if len(losses) > LOSSES_NAMED_MAX else ""
+    return "\n".join([f"{text} Klamm is behind in {len(losses)} of those{which}:", "", *losses[:LOSSES_NAMED_MAX]])

@@ -9,7 +9,6 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from benchmarks.compare.row import Goal
 from benchmarks.compare.systems import KAFKA, KLAMM
 
 SIDES: Final = (KLAMM, KAFKA)
@@ -35,16 +34,15 @@ class RowResult:
     """What went wrong in rounds that do not count."""
     systems: list[str] = field(default_factory=lambda: list(SIDES))
     """Those that were asked for."""
+    how: str = ""
+    """The row's title and how it is run, for readers of the file."""
+    units: dict[str, str] = field(default_factory=dict)
+    """By figure."""
 
     @property
     def is_whole(self) -> bool:
         """True if all of the work was done, with both: nothing else is fit for the page."""
         return self.scale == 1 and set(self.systems) == set(SIDES) and not self.missing
-
-    @property
-    def python(self) -> str:
-        """The Python that ran Klamm."""
-        return self.environment.get("Python", "")
 
     def add(self, figure: str, side: str, value: float) -> None:
         """Takes one sample."""
@@ -79,12 +77,11 @@ class Comparison:
     figure: str
     klamm: Spread | None
     kafka: Spread | None
-    goal: Goal | None
 
     @classmethod
-    def of(cls, figure: str, samples: Mapping[str, Iterable[float]], goal: Goal | None) -> Comparison:
+    def of(cls, figure: str, samples: Mapping[str, Iterable[float]]) -> Comparison:
         """From the samples of both sides."""
-        return cls(figure, Spread.of(samples.get(KLAMM, ())), Spread.of(samples.get(KAFKA, ())), goal)
+        return cls(figure, Spread.of(samples.get(KLAMM, ())), Spread.of(samples.get(KAFKA, ())))
 
     @property
     def ratio(self) -> float | None:
@@ -93,14 +90,11 @@ class Comparison:
             return None
         return self.klamm.median / self.kafka.median
 
-    @property
-    def verdict(self) -> str:
-        """Reached or not; nothing where there is no goal, or nothing to compare with."""
-        if self.goal is None:
-            return ""
-        if self.ratio is None:
-            return "not measured"
-        return "yes" if self.goal.is_reached(self.ratio) else "no"
+    def advantage(self, *, more_is_better: bool) -> float | None:
+        """How many times better Klamm is: below 1 it is worse. None without a ratio, or if a median is zero."""
+        if not self.ratio:
+            return None
+        return self.ratio if more_is_better else 1 / self.ratio
 
 
 def number(value: float) -> str:

@@ -1,4 +1,4 @@
-"""A row of the comparison: what is measured, on which cluster, and what Klamm is to reach against Apache Kafka."""
+"""A row of the comparison: what is measured, and on which cluster."""
 
 from __future__ import annotations
 
@@ -21,21 +21,6 @@ WARM_UP_RECORDS: Final = 200_000
 WARM_UP_TURNS_MIN: Final = 4
 WARM_UP_SIZE: Final = 1000
 WARM_UP_SECONDS_MAX: Final = 30.0
-
-
-@dataclass(frozen=True, slots=True)
-class Goal:
-    """What the ratio of the medians, Klamm's by Kafka's, is to be."""
-
-    ratio: float
-    at_most: bool = False
-
-    def is_reached(self, ratio: float) -> bool:
-        """Whether this ratio is good enough."""
-        return ratio <= self.ratio if self.at_most else ratio >= self.ratio
-
-    def __str__(self) -> str:
-        return f"{'at most' if self.at_most else 'at least'} {self.ratio:.1f}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +114,6 @@ class Row:
     title: str
     brokers: int
     unit: str
-    goal: Goal | None
     run: Callable[[Work], Iterable[Sample]]
     alone: bool = False
     """True if it needs a cluster that no other row has used."""
@@ -140,8 +124,6 @@ class Row:
     """How often, unless it is said how often."""
     in_parts: bool = False
     """True if what it has measured counts even if it fails later."""
-    goals: Mapping[str, Goal | None] = field(default_factory=dict)
-    """For figures that differ from `goal`."""
     units: Mapping[str, str] = field(default_factory=dict)
     """For figures that differ from `unit`."""
 
@@ -157,7 +139,3 @@ class Row:
     def more_is_better(self, figure: str) -> bool:
         """True for rates; less is better of time, memory and processor time."""
         return self.unit_of(figure).endswith("/s")
-
-    def goal_of(self, figure: str) -> Goal | None:
-        """What is to be reached there."""
-        return self.goals.get(figure, self.goal)

@@ -8,14 +8,13 @@ from typing import Final
 from benchmarks.compare import loads
 from benchmarks.compare.builds.cluster import BuildCluster
 from benchmarks.compare.klamm_cluster import Klamm
-from benchmarks.compare.row import PARTITIONS, Goal, Sample, Work
+from benchmarks.compare.row import PARTITIONS, Sample, Work
 from benchmarks.compare.systems import KAFKA, KLAMM
 
 SDK_CLIENT: Final = loads.BENCHMARKS / "compare" / "sdk_client.py"
 PEERS: Final = ("kafka-python", "aiokafka", "confluent-kafka")
 RECORDS: Final = {
     "klamm": 500_000,
-    "klamm-compiled": 500_000,
     "kafka-python": 100_000,
     "aiokafka": 300_000,
     "confluent-kafka": 500_000,
@@ -23,12 +22,6 @@ RECORDS: Final = {
 """So that each is at it for seconds."""
 SIZE: Final = 100
 AT_HOME: Final = " at Apache Kafka"
-COMPILED: Final = "produce, compiled, beside confluent-kafka"
-GOALS: Final = {
-    f"{what} beside {peer}": Goal(0.7 if peer == "confluent-kafka" else 1.0)
-    for what in ("produce", "consume")
-    for peer in PEERS
-} | {COMPILED: Goal(0.7)}
 
 
 def sdk(work: Work) -> Iterator[Sample]:
@@ -36,25 +29,19 @@ def sdk(work: Work) -> Iterator[Sample]:
     shows. Produce: one call of send (produce) per record and a flush at the end, with acks=all, idempotence and a
     linger of 5 ms, and otherwise default settings. Consume: polls of up to 5,000 records from all partitions from the
     beginning, by a consumer that has talked to the broker before. confluent-kafka fetches again 10 ms after its queue
-    was full, as in row 3. Klamm's SDK (500,000 records) talks gRPC to a Klamm broker. "Compiled" is its optional build
-    (make compiled), in which the modules that handle each record to be sent are C extensions. The other clients,
-    kafka-python (100,000 records), aiokafka (300,000) and confluent-kafka (500,000), are in the column of Apache Kafka.
-    They talk to a Klamm broker too, except in the lines "at Apache Kafka", which have no goal. Before the measured
-    records, each client sends a tenth as many. All records must be there and be read."""
+    was full, as in row 3. Klamm's SDK (500,000 records) talks gRPC to a Klamm broker. The other clients, kafka-python
+    (100,000 records), aiokafka (300,000) and confluent-kafka (500,000), are in the column of Apache Kafka. They talk to
+    a Klamm broker too, except in the figures "at Apache Kafka". Before the measured records, each client sends a tenth
+    as many. All records must be there and be read."""
     if isinstance(work.cluster, Klamm):
         for what, rate in _rates(work, "klamm", work.cluster.sdk_servers).items():
             for peer in PEERS:
                 yield Sample(f"{what} beside {peer}", rate, KLAMM)
                 yield Sample(f"{what} beside {peer}{AT_HOME}", rate, KLAMM)
-        compiled = _rates(work, "klamm-compiled", work.cluster.sdk_servers)["produce"]
-        yield Sample(COMPILED, compiled, KLAMM)
-        yield Sample(COMPILED + AT_HOME, compiled, KLAMM)
     where = "" if work.cluster.name == KLAMM else AT_HOME
     for peer in PEERS:
         for what, rate in _rates(work, peer, work.servers).items():
             yield Sample(f"{what} beside {peer}{where}", rate, KAFKA)
-            if COMPILED.startswith(what) and COMPILED.endswith(peer):
-                yield Sample(COMPILED + where, rate, KAFKA)
 
 
 def sdk_of_this_build(work: Work) -> Iterator[Sample]:

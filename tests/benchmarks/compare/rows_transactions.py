@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from benchmarks.compare import loads
-from benchmarks.compare.row import Goal, Sample, Work
+from benchmarks.compare.row import Sample, Work
 from contract.kafka_tools import KafkaTools
 
 CLIENT: Final = loads.BENCHMARKS / "compare" / "transactions_client.py"
@@ -15,9 +15,6 @@ JAVA_CLIENT: Final = CLIENT.with_name("TransactionsClient.java")
 PARTITIONS: Final = 3
 SIZES: Final = ((1, 300), (10, 300), (1000, 100))
 """Records in a transaction, and how many transactions."""
-RATE_GOAL: Final = Goal(2.0)
-VISIBLE_GOAL: Final = Goal(0.5, at_most=True)
-TIMED_GOAL: Final = Goal(1.5)
 
 
 def transactions(work: Work) -> Iterator[Sample]:

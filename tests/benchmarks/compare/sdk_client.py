@@ -13,10 +13,8 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-COMPILED = Path(__file__).resolve().parents[3] / "build" / "compiled"
 LINGER_MS = 5
 POLLED_MAX = 5_000
 QUEUE_FULL_MS = 10
@@ -27,16 +25,6 @@ def produce_klamm(servers: str, topic: str, count: int, value: bytes) -> float:
     from klamm.client import Producer
 
     return _produce(Producer(bootstrap_servers=servers, linger_ms=LINGER_MS), topic, count, value)
-
-
-def produce_compiled(servers: str, topic: str, count: int, value: bytes) -> float:
-    """The same as `make compiled` builds it."""
-    sys.path.insert(0, str(COMPILED))
-    from klamm.client.produce import producer_core
-
-    assert str(producer_core.__file__).startswith(str(COMPILED)), "make compiled comes first"
-    assert not str(producer_core.__file__).endswith(".py")
-    return produce_klamm(servers, topic, count, value)
 
 
 def produce_kafka_python(servers: str, topic: str, count: int, value: bytes) -> float:
@@ -183,14 +171,12 @@ def consume_confluent(servers: str, topic: str, count: int, partitions: int) -> 
 
 PRODUCE: dict[str, Callable[[str, str, int, bytes], float]] = {
     "klamm": produce_klamm,
-    "klamm-compiled": produce_compiled,
     "kafka-python": produce_kafka_python,
     "aiokafka": produce_aiokafka,
     "confluent-kafka": produce_confluent,
 }
 CONSUME: dict[str, Callable[[str, str, int, int], float]] = {
     "klamm": consume_klamm,
-    "klamm-compiled": consume_klamm,  # nothing is compiled of that
     "kafka-python": consume_kafka_python,
     "aiokafka": consume_aiokafka,
     "confluent-kafka": consume_confluent,

@@ -5,13 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from benchmarks.compare import rows_cost, rows_many, rows_sdk, rows_throughput, rows_time, rows_tools, rows_transactions
-from benchmarks.compare.row import Goal, Row
+from benchmarks.compare.row import Row
 
 RATE: Final = "records/s"
-AS_FAST: Final = Goal(1.0)
-AS_GOOD: Final = Goal(1.0, at_most=True)
-FIFTH: Final = Goal(0.2, at_most=True)
-HALF_THE_TIME: Final = Goal(0.5, at_most=True)
 
 # Rows that share a cluster run in this order: those that want a new one, or break it, have one alone.
 ROWS: Final = (
@@ -20,75 +16,49 @@ ROWS: Final = (
         "kafka-producer-perf-test",
         3,
         RATE,
-        None,
         rows_tools.producer,
         units={rows_tools.PROCESSOR_TIME: "CPU s/GB"},
     ),
-    Row("consumer-tool", "kafka-consumer-perf-test", 3, RATE, None, rows_tools.consumer),
-    Row("latency-tool", "kafka-e2e-latency", 3, "ms", None, rows_tools.latency),
-    Row("1", "produce, 1 broker, acks=1", 1, RATE, AS_FAST, rows_throughput.produce),
-    Row("2", "produce, 3 brokers, RF 3, acks=all", 3, RATE, AS_FAST, rows_throughput.produce_replicated),
-    Row("3", "consume from page cache", 1, RATE, AS_FAST, rows_throughput.consume),
-    Row("4", "latency at 1,000 records/s, RF 3, acks=all", 3, "ms", AS_GOOD, rows_time.latency),
-    Row("5", "one-record requests", 1, "requests/s", Goal(0.5), rows_time.one_record_requests),
-    Row("6", "start of a 3-broker cluster", 3, "s", FIFTH, rows_time.start, needs_warmth=False),
-    Row("7", "resident memory of the 3-broker cluster", 3, "MB", FIFTH, rows_cost.memory, needs_warmth=False),
-    Row("8", "kill -9 of a leader", 3, "s", FIFTH, rows_time.leader_failover, needs_warmth=False),
+    Row("consumer-tool", "kafka-consumer-perf-test", 3, RATE, rows_tools.consumer),
+    Row("latency-tool", "kafka-e2e-latency", 3, "ms", rows_tools.latency),
+    Row("1", "produce, 1 broker, acks=1", 1, RATE, rows_throughput.produce),
+    Row("2", "produce, 3 brokers, RF 3, acks=all", 3, RATE, rows_throughput.produce_replicated),
+    Row("3", "consume from page cache", 1, RATE, rows_throughput.consume),
+    Row("4", "latency at 1,000 records/s, RF 3, acks=all", 3, "ms", rows_time.latency),
+    Row("5", "one-record requests", 1, "requests/s", rows_time.one_record_requests),
+    Row("6", "start of a 3-broker cluster", 3, "s", rows_time.start, needs_warmth=False),
+    Row("7", "resident memory of the 3-broker cluster", 3, "MB", rows_cost.memory, needs_warmth=False),
+    Row("8", "kill -9 of a leader", 3, "s", rows_time.leader_failover, needs_warmth=False),
+    Row("9", "kill -9 of the active controller", 3, "s", rows_time.controller_failover, needs_warmth=False),
+    Row("10", "5,000 partitions", 3, "s", rows_many.many_partitions, alone=True, needs_warmth=False, in_parts=True),
+    Row("11", "processor time, RF 3", 3, "CPU s/GB", rows_cost.cpu),
+    Row("12", "Python clients", 1, RATE, rows_sdk.sdk),
+    Row("13", "transactions, RF 3", 3, "transactions/s", rows_transactions.transactions),
+    Row("14", "commit to visible under read_committed", 3, "ms", rows_transactions.commit_to_visible),
+    Row("15", "records in transactions of 100 ms", 3, RATE, rows_transactions.timed_transactions),
+    Row("1t", "produce, 1 broker, TLS", 1, RATE, rows_throughput.produce_over_tls, over_tls=True),
+    Row("2t", "produce, 3 brokers, TLS", 3, RATE, rows_throughput.produce_replicated_over_tls, over_tls=True),
+    Row("3t", "consume, TLS", 1, RATE, rows_throughput.consume_over_tls, over_tls=True),
+    Row("1p", "produce, 1 broker, by partitions", 1, RATE, rows_throughput.produce_to_many_partitions, rounds=3),
     Row(
-        "9",
-        "kill -9 of the active controller",
-        3,
-        "s",
-        HALF_THE_TIME,
-        rows_time.controller_failover,
-        needs_warmth=False,
-    ),
-    Row(
-        "10",
-        "5,000 partitions",
-        3,
-        "s",
-        AS_GOOD,
-        rows_many.many_partitions,
-        alone=True,
-        needs_warmth=False,
-        in_parts=True,
-    ),
-    Row("11", "processor time, RF 3", 3, "CPU s/GB", AS_GOOD, rows_cost.cpu),
-    Row("12", "Python clients", 1, RATE, None, rows_sdk.sdk, goals=rows_sdk.GOALS),
-    Row(
-        "13",
-        "transactions, RF 3",
-        3,
-        "transactions/s",
-        rows_transactions.RATE_GOAL,
-        rows_transactions.transactions,
-    ),
-    Row(
-        "14",
-        "commit to visible under read_committed",
-        3,
-        "ms",
-        rows_transactions.VISIBLE_GOAL,
-        rows_transactions.commit_to_visible,
-    ),
-    Row(
-        "15",
-        "records in transactions of 100 ms",
+        "2p",
+        "produce, 3 brokers, by partitions",
         3,
         RATE,
-        rows_transactions.TIMED_GOAL,
-        rows_transactions.timed_transactions,
+        rows_throughput.produce_replicated_to_many_partitions,
+        rounds=3,
     ),
-    Row("1t", "row 1 over TLS", 1, RATE, AS_FAST, rows_throughput.produce_over_tls, over_tls=True),
-    Row("2t", "row 2 over TLS", 3, RATE, AS_FAST, rows_throughput.produce_replicated_over_tls, over_tls=True),
-    Row("3t", "row 3 over TLS", 1, RATE, AS_FAST, rows_throughput.consume_over_tls, over_tls=True),
-    Row("1p", "row 1 over partitions", 1, RATE, None, rows_throughput.produce_to_many_partitions, rounds=3),
-    Row("2p", "row 2 over partitions", 3, RATE, None, rows_throughput.produce_replicated_to_many_partitions, rounds=3),
-    Row("3p", "row 3 over partitions", 1, RATE, None, rows_throughput.consume_from_many_partitions, rounds=3),
-    Row("1c", "row 1 over clients", 1, RATE, None, rows_throughput.produce_over_many_connections, rounds=3),
-    Row("2c", "row 2 over clients", 3, RATE, None, rows_throughput.produce_replicated_over_many_connections, rounds=3),
-    Row("3c", "row 3 over clients", 1, RATE, None, rows_throughput.consume_over_many_connections, rounds=3),
+    Row("3p", "consume, by partitions", 1, RATE, rows_throughput.consume_from_many_partitions, rounds=3),
+    Row("1c", "produce, 1 broker, by clients", 1, RATE, rows_throughput.produce_over_many_connections, rounds=3),
+    Row(
+        "2c",
+        "produce, 3 brokers, by clients",
+        3,
+        RATE,
+        rows_throughput.produce_replicated_over_many_connections,
+        rounds=3,
+    ),
+    Row("3c", "consume, by clients", 1, RATE, rows_throughput.consume_over_many_connections, rounds=3),
 )
 BY_KEY: Final = {row.key: row for row in ROWS}
 

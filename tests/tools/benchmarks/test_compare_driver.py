@@ -58,7 +58,7 @@ def row_of(
             raise error
 
     rounds = 1 if alone else 2
-    return Row(key, "a row", brokers, "s", None, run, alone=alone, needs_warmth=False, rounds=rounds, in_parts=in_parts)
+    return Row(key, "a row", brokers, "s", run, alone=alone, needs_warmth=False, rounds=rounds, in_parts=in_parts)
 
 
 @pytest.fixture
@@ -92,6 +92,20 @@ def test_asked_for_rounds_hold_for_all(make_driver: Make) -> None:
     driver = make_driver([row_of("a", 1, log), row_of("d", 1, log, alone=True)], log)
     driver.run(3, lambda: None)
     assert {result.rounds for result in driver.results.values()} == {3}
+
+
+def test_a_resumed_run_adds_rounds_of_the_same_build_and_keeps_taking_turns(make_driver: Make) -> None:
+    log: list[str] = []
+    rows = [row_of("a", 3, log), row_of("b", 3, log)]
+    first, second = make_driver(rows, log), make_driver(rows, log)
+    first.run(1, lambda: None)
+    first.results["b"].environment = {"Klamm": "another"}
+    log.clear()
+    second.resume(first.results)
+    second.run(1, lambda: None)
+    assert log[0] == "kafka3"
+    samples = {key: (row.rounds, len(row.figures["figure"][KLAMM])) for key, row in second.results.items()}
+    assert samples == {"a": (2, 2), "b": (1, 1)}
 
 
 def test_three_brokers_have_the_machine_to_themselves(make_driver: Make) -> None:

@@ -8,11 +8,7 @@ from typing import Any
 import pytest
 from benchmarks.compare import results
 from benchmarks.compare.results import Comparison, RowResult, Spread, number
-from benchmarks.compare.row import Goal
 from benchmarks.compare.systems import KAFKA, KLAMM
-
-AT_LEAST = Goal(1.0)
-AT_MOST = Goal(0.2, at_most=True)
 
 
 def test_a_spread_is_the_median_and_the_ends() -> None:
@@ -31,30 +27,22 @@ def test_numbers_have_three_digits_or_all_before_the_point(value: float, text: s
 
 
 @pytest.mark.parametrize(
-    ("klamm", "kafka", "goal", "ratio", "verdict"),
+    ("klamm", "kafka", "of_rate", "of_time"),
     [
-        ([2.0], [1.0], AT_LEAST, 2.0, "yes"),
-        ([1.0], [1.0], AT_LEAST, 1.0, "yes"),
-        ([0.9, 0.9, 5.0], [1.0], AT_LEAST, 0.9, "no"),
-        ([0.2], [1.0], AT_MOST, 0.2, "yes"),
-        ([0.3], [1.0], AT_MOST, 0.3, "no"),
-        ([0.3], [1.0], None, 0.3, ""),
-        ([0.3], [], AT_MOST, None, "not measured"),
-        ([], [1.0], AT_MOST, None, "not measured"),
-        ([1.0], [0.0], AT_MOST, None, "not measured"),
+        ([2.0], [1.0], 2.0, 0.5),
+        ([0.5, 0.5, 5.0], [1.0], 0.5, 2.0),
+        ([0.3], [], None, None),
+        ([], [1.0], None, None),
+        ([1.0], [0.0], None, None),
+        ([0.0], [1.0], None, None),
     ],
 )
-def test_the_ratio_of_the_medians_decides(
-    klamm: list[float], kafka: list[float], goal: Goal | None, ratio: float | None, verdict: str
+def test_the_medians_decide_the_advantage(
+    klamm: list[float], kafka: list[float], of_rate: float | None, of_time: float | None
 ) -> None:
-    compared = Comparison.of("it", {KLAMM: klamm, KAFKA: kafka}, goal)
-    assert compared.ratio == ratio
-    assert compared.verdict == verdict
-
-
-def test_goals_say_what_they_want() -> None:
-    assert str(AT_LEAST) == "at least 1.0"
-    assert str(AT_MOST) == "at most 0.2"
+    compared = Comparison.of("it", {KLAMM: klamm, KAFKA: kafka})
+    assert compared.advantage(more_is_better=True) == of_rate
+    assert compared.advantage(more_is_better=False) == of_time
 
 
 def test_what_is_kept_is_read_back(tmp_path: Path) -> None:

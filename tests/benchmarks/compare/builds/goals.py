@@ -51,7 +51,7 @@ def memory(work: Work) -> Iterator[Sample]:
 
 
 ROWS: Final = tuple(
-    Row(key, title, brokers, unit, None, run, alone=True, needs_warmth=False)
+    Row(key, title, brokers, unit, run, alone=True, needs_warmth=False)
     for key, title, brokers, unit, run in (
         ("producer-cost", "Kafka's producer tool, RF 3", 3, "CPU s/GB", producer_cost),
         ("request-cost", f"a one-record request, {IN_FLIGHT} in flight", 1, "CPU µs", request_cost),

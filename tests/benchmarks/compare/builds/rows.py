@@ -22,7 +22,7 @@ from benchmarks.compare.table import BY_KEY, RUN_ORDER
 
 SDK: Final = "12"
 BY_DEFAULT: Final = Row(
-    "8d", "kill -9 of a leader, default settings", 3, "s", None, leader_failover_by_default, needs_warmth=False
+    "8d", "kill -9 of a leader, default settings", 3, "s", leader_failover_by_default, needs_warmth=False
 )
 RESTART: Final = replace(BY_KEY["10"], key="10r", title="restart with 5,000 partitions", run=restart_of_many)
 OWN_ROWS: Final = (BY_DEFAULT, RESTART, *goals.ROWS)
