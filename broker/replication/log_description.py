@@ -10,6 +10,7 @@ from ...cluster.image import PartitionImage
 from ...proto.command_pb2 import ReplicaLog
 from ...proto.controller_pb2 import BrokerHeartbeat
 from ...proto.identifiers import LeaderEpoch, Offset
+from ..log.epoch_cache import EpochEntry
 from ..log.partition_log import PartitionLog
 
 if TYPE_CHECKING:
@@ -29,11 +30,12 @@ class LeaderlessLogs:
         self._leader_epochs: dict[PartitionKey, LeaderEpoch] = {}
         self._unsent: dict[PartitionKey, None] = {}
         self._absent: set[PartitionKey] = set()
+        self._damaged: dict[PartitionKey, tuple[EpochEntry, ...]] = {}  # with the epochs that were sent
         self.on_unsent: Callable[[], None] = lambda: None
         """Called when a heartbeat should be sent at once."""
 
     def applied(self, image: PartitionImage) -> None:
-        """Call this once a replica has its role. Without a leader, it fetches nothing, so its log stays as it is."""
+        """Call this once a replica has its role. Without a leader, it fetches nothing, so only a repair changes it."""
         if image.leader is not None and not self._leader_epochs:
             return
         key = (image.topic_id.bytes, image.partition)
@@ -53,6 +55,18 @@ class LeaderlessLogs:
         self._leader_epochs.pop(key, None)
         self._unsent.pop(key, None)
         self._absent.discard(key)
+        self._damaged.pop(key, None)
+
+    def tick(self) -> None:
+        """Describes repaired logs again: where an epoch began in the damage may have been a guess. Call this every
+        second or so.
+        """
+        for key, epochs in tuple(self._damaged.items()):
+            partition = self._partitions.get(key)
+            if partition is None or not partition.log.damage or partition.log.epoch_cache.entries != epochs:
+                del self._damaged[key]
+                self._unsent[key] = None
+        self.flush()
 
     def flush(self) -> None:
         """Has the new descriptions sent."""
@@ -73,6 +87,8 @@ class LeaderlessLogs:
                 describe_log(entry.log, partition.log, partition.high_watermark)
                 entry.failed = partition.log.failure is not None or partition.failing
                 entry.damaged = bool(partition.log.damage)
+                if entry.damaged:
+                    self._damaged[key] = partition.log.epoch_cache.entries
         self.flush()
 
 

@@ -351,6 +351,7 @@ class Partitions:
             self._log_dirs.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
             self.problems.check_failed_logs()
             self._missing_records.tick()
+            self.leaderless.tick()
             if self._unbegun:
                 self._begin_leaderships(now_ms)
             gauges = self._log_dirs.gauges

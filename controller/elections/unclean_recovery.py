@@ -1,8 +1,9 @@
 """Collects the logs of partitions without a leader, and proposes their elections (rules 37 and 38, KIP-966).
 
 Nobody has to be asked: a broker that sees a partition without a leader describes its log in its next heartbeat, and
-again to each new active controller. The log cannot change until there is a leader, so a description is good for as long
-as the leader epoch and the broker epoch last. The command has only the result, and these epochs.
+again to each new active controller and after a repair. The log cannot grow or shrink until there is a leader, so a
+description is good for as long as the leader epoch and the broker epoch last. The command has only the result, and
+these epochs.
 
 A leader that its followers cannot reach is deposed, and the comparison then passes it over.
 """

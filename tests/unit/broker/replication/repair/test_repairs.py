@@ -250,6 +250,32 @@ def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(
     simulated(test, (1, 2))
 
 
+@pytest.mark.parametrize("hit", [2, 3])
+def test_rule_37_a_log_that_is_repaired_without_a_leader_is_compared_again(hit: int) -> None:
+    """Until then it only guesses where an epoch began, and seems to diverge from the log of broker 1."""
+
+    async def test(replicas: Replicas) -> None:
+        world, brokers = replicas.world, [replicas.world.brokers[BrokerId(number)] for number in (1, 2, 3)]
+        await asyncio.sleep(6)  # the folder's checkpoint is written every five seconds
+        await brokers[0].kill()
+        await _append_in_new_epochs(replicas, [3])
+        await asyncio.sleep(6)
+        for broker in brokers[1:]:
+            await broker.kill()
+        replicas.file(hit)[(COUNT - 1) * SIZE : COUNT * SIZE] = bytes(SIZE)
+        del brokers[hit - 1].disk.files[f"/broker-{hit}/t-0/leader-epoch-checkpoint"]
+        await world.until(lambda: world.partition("t", 0).leader is None)
+        world.cut(2, 3, break_streams=True)  # so that the logs are described before the repair
+        for broker in brokers:
+            await broker.start()
+        await asyncio.sleep(3)
+        world.mend_all()
+        await world.until(lambda: replicas.file(1) == replicas.file(2) == replicas.file(3))
+        assert await replicas.offsets(0, world.partition("t", 0).leader or 0) == list(range(COUNT + 3))
+
+    simulated(test)
+
+
 async def _append_in_new_epochs(replicas: Replicas, counts: list[int]) -> None:
     """Broker 2 takes over from broker 1, which is dead, and is restarted between the counts."""
     second = replicas.world.brokers[BrokerId(2)]
