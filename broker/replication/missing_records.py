@@ -4,6 +4,7 @@ from         to          when
 -            missing     the log ends below the high watermark of its checkpoint
 missing      -           it has copied the records from a leader
 missing      lost        it leads, or is in sync, without them: new records get their offsets
+missing      lost        it has copied other records with their offsets
 lost         -           it has copied them from a later leader after all; or a day has passed
 """
 
@@ -15,7 +16,7 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import PartitionImage
-from ...proto.identifiers import NONE_ID, Offset
+from ...proto.identifiers import NONE_ID, LeaderEpoch, Offset
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.short_logs import ShortLog
 from .partition import Partition
@@ -32,6 +33,7 @@ class _Watched:
     partition: Partition
     short: ShortLog
     end_offset: Offset  # of the log at the start
+    newest_epoch: int | None = None  # of the partition at the start: no missing record has a later one
     was_last_holder: bool = False  # no other replica was known to have all committed records
     lost_in_epoch: int | None = None
     until_ms: int = 0
@@ -70,6 +72,8 @@ class MissingRecords:
     def applied(self, partition: Partition, image: PartitionImage) -> None:
         """Call this with each state of a partition, before its replica takes the role."""
         watched = self._watched.get(partition)
+        if watched is not None and watched.newest_epoch is None:
+            watched.newest_epoch = image.leader_epoch
         if watched is not None and image.leader is None:
             holders = {*image.last_holders, *image.evidence.last_known_elr}
             watched.was_last_holder = holders == {partition.host.broker_id}
@@ -90,15 +94,17 @@ class MissingRecords:
     def _follow_up(self, watched: _Watched) -> bool:
         """Returns False if there is nothing to watch any more."""
         partition, up_to = watched.partition, watched.short.missing_up_to
-        log = partition.log
+        log, is_filled = partition.log, 0 < up_to <= partition.log.log_end_offset
+        epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if is_filled else None
+        replaced_from = None if epoch is None else _replaced_from(watched, epoch)
         if watched.lost_in_epoch is not None:
-            epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if 0 < up_to <= log.log_end_offset else None
-            if self._clock.monotonic_ms() < watched.until_ms and (epoch is None or epoch >= watched.lost_in_epoch):
+            are_back = epoch is not None and epoch < watched.lost_in_epoch and replaced_from is None
+            if self._clock.monotonic_ms() < watched.until_ms and not are_back:
                 return True
             self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_LOST)
             return False
-        is_whole = 0 < up_to <= log.log_end_offset
-        if not is_whole and not (partition.in_isr and partition.leader_id is not None):
+        is_whole = is_filled and replaced_from is None
+        if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
         log.missing_up_to = Offset(0)
         self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
@@ -107,15 +113,14 @@ class MissingRecords:
         was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or is_best_log)
         if is_whole or not (up_to or partition.replication_factor == 1 or was_last_copy):
             return False
-        self._report_loss(watched)
+        self._report_loss(watched, log.log_end_offset if replaced_from is None else replaced_from)
         return True
 
-    def _report_loss(self, watched: _Watched) -> None:
+    def _report_loss(self, watched: _Watched, first: int) -> None:
         partition, short = watched.partition, watched.short
         log = partition.log
         watched.lost_in_epoch = partition.leader_epoch or 0
         watched.until_ms = self._clock.monotonic_ms() + LOSS_SHOWN_MS
-        first = log.log_end_offset
         logger.error("records_lost partition=%s from=%d to=%d", partition, first, short.missing_up_to or NONE_ID)
         what = (
             "Committed records were lost" if short.missing_up_to else "Records were lost that may have been committed"
@@ -129,3 +134,16 @@ class MissingRecords:
             first_offset=first,
             end_offset=short.missing_up_to or NONE_ID,
         )
+
+
+def _replaced_from(watched: _Watched, epoch: int) -> int | None:
+    """Returns from where on the log has other records than it has lost; None if they may be the same. `epoch` is the
+    one that it has now at the last of their offsets.
+    """
+    log, known = watched.partition.log, watched.short.latest_epoch
+    if known is not None and known.start_offset < watched.short.missing_up_to and epoch < known.epoch:
+        return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
+    # The copy of a compacted log takes an epoch to begin too early.
+    if watched.newest_epoch is not None and epoch > watched.newest_epoch and not log.offset_gaps.allowed:
+        return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
+    return None

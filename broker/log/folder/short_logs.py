@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ....proto.identifiers import Offset, TopicId, TopicPartition
+from ..epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from .offset_checkpoints import CheckpointedOffsets
@@ -23,15 +24,18 @@ class ShortLog(NamedTuple):
     missing_up_to: Offset = Offset(0)  # see `PartitionLog.missing_up_to`
     drops_records: bool = False  # records are gone that may have been committed, whatever the checkpoint says
     is_end_unknown: bool = False  # records are gone, and no checkpoint tells how many of them were committed
+    latest_epoch: EpochEntry | None = None  # as the folder's checkpoint knew it
 
     def kept(self, log: PartitionLog) -> ShortLog:
         """What is left of this if the log stays, because it has got its lost topic id back."""
         missing_up_to = self.missing_up_to if self.missing_up_to > log.log_end_offset else Offset(0)
         if log.shortening is None:
-            return ShortLog(self.reason, log.topic_id, missing_up_to)
+            return ShortLog(self.reason, log.topic_id, missing_up_to, latest_epoch=self.latest_epoch)
         drops_records = log.shortening.drops_records
         is_end_unknown = drops_records and self.is_end_unknown
-        return ShortLog(log.shortening.reason, log.topic_id, missing_up_to, drops_records, is_end_unknown)
+        return ShortLog(
+            log.shortening.reason, log.topic_id, missing_up_to, drops_records, is_end_unknown, self.latest_epoch
+        )
 
 
 def find_short_logs(
@@ -58,6 +62,8 @@ def find_short_logs(
         found[name] = ShortLog(reason, None, known.committed(name), drops_records=True, is_end_unknown=is_end_unknown)
     for name, short in found.items():
         logger.warning("log_may_be_short partition=%s reason=%s", name, short.reason)
+        if (facts := known.facts.get(name)) is not None:
+            found[name] = short._replace(latest_epoch=facts.latest_epoch)
     return found
 
 

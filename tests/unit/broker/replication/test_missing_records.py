@@ -64,6 +64,45 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
     simulated(test)
 
 
+@pytest.mark.parametrize("has_tail", [True, False], ids=["by a tail that was never committed", "by new records"])
+def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_tail: bool) -> None:
+    """Broker 1 was away while the others committed offsets 1 and 2, and then both lose these."""
+
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        assert not (await produce(cluster, 1)).error
+        path = partition(cluster, 1).log.segments.active.path
+        size = len(cluster.brokers[BrokerId(1)].disk.contents()[path])
+        for number in (2, 3):
+            cluster.cut(1, number, break_streams=True)
+        for _ in range(3 * has_tail):
+            assert not (await produce(cluster, 1, acks=1)).error
+        await cluster.brokers[BrokerId(1)].kill()
+        cluster.mend_all()
+        await cluster.until(lambda: led(cluster, 2))
+        for _ in range(2):
+            assert not (await produce(cluster, 2)).error
+        await asyncio.sleep(6)  # the folder's checkpoint is written every five seconds
+        for number in (2, 3):
+            await cluster.brokers[BrokerId(number)].kill()
+        for number in (2, 3):
+            broker = cluster.brokers[BrokerId(number)]
+            broker.disk.overwrite(broker.segment("t", 0), broker.disk.contents()[broker.segment("t", 0)][:size])
+            cluster.cut(1, number, break_streams=True)
+        for broker in cluster.brokers.values():
+            await broker.start()
+        await cluster.until(lambda: any(led(cluster, number) for number in (1, 2, 3)))
+        leader = cluster.partition("t", 0).leader or 0
+        for _ in range(3 * (not has_tail)):
+            assert not (await produce(cluster, leader, acks=1)).error
+        cluster.mend_all()
+        await cluster.until(lambda: all(partition(cluster, number).log.log_end_offset == 4 for number in (1, 2, 3)))
+        await asyncio.sleep(5)
+        assert faults(cluster, 2) == faults(cluster, 3) == [(ProblemKind.RECORDS_LOST, 1, 3)]
+
+    simulated(test)
+
+
 async def leave_only_segments(cluster: ReplicaWorld, hit: tuple[int, ...], *, are_zeroed: bool = False) -> None:
     for number in hit:
         broker = cluster.brokers[BrokerId(number)]
