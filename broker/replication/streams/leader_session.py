@@ -8,6 +8,7 @@ again.
 
 After a small message, the next one waits for the follower's answer, as each of Kafka's followers has one request under
 way. What becomes ready in that time goes out together: with many small appends, messages cost more than records.
+Under a heavy load of small batches, it may wait for more of them too (`gathering.py`).
 
 Bounded: positions hold no records, there are few for partitions that this broker does not know, and records leave the
 log only when the stream takes the next message.
@@ -18,7 +19,7 @@ Their positions rest, and are answered only for other reasons. Pure.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
@@ -36,6 +37,7 @@ from ....proto.value import Value
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
+from .gathering import Gathering
 
 if TYPE_CHECKING:
     from ..leader_replica import LeaderReplica, PartitionKey
@@ -141,6 +143,7 @@ class LeaderSession:
         self._credit_bytes = 0
         self._unanswered: set[PartitionKey] = set()  # of the last message, if that was small
         self._response_due_ms = 0
+        self._gathering = Gathering()
 
     @property
     def armed_count(self) -> int:
@@ -159,7 +162,7 @@ class LeaderSession:
     def receive(self, request: ReplicaFetchRequest) -> None:
         """Positions and credit from the follower."""
         self._credit_bytes += request.credit_bytes
-        now_ms = self._clock.monotonic_ms()
+        now_ms, was_unanswered = self._clock.monotonic_ms(), bool(self._unanswered)
         for position in request.positions:
             key = (position.topic_id, position.partition)
             self._unanswered.discard(key)
@@ -173,6 +176,8 @@ class LeaderSession:
                     self._ready[key] = None
             else:
                 self._arm(key, position, now_ms)
+        if was_unanswered and not self._unanswered:
+            self._gathering.answered(now_ms)
         if self._ready and self._credit_bytes > 0:
             self._wake()
 
@@ -327,15 +332,16 @@ class LeaderSession:
             self._wake()
 
     def next_response(self) -> bytes | None:
-        """The next `ReplicaFetchResponse`, encoded; None if there is nothing to send, no credit left, or the last one
-        needs an answer first.
-        """
-        if not self._ready or self._credit_bytes <= 0 or self._must_wait():
+        """The next `ReplicaFetchResponse`, encoded; None if there is none, no credit is left, or it must wait."""
+        if not self._ready or self._credit_bytes <= 0:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        if self._must_wait(now_ms):
             return None
         budget = min(RESPONSE_BYTES_MAX, self._credit_bytes)
         sent_bytes = 0
         response = EncodedResponse()
-        with_records: list[PartitionKey] = []
+        with_records: list[Partition] = []
         while self._ready and sent_bytes < budget and response.partition_count < RESPONSE_PARTITIONS_MAX:
             key = next(iter(self._ready))
             del self._ready[key]
@@ -347,6 +353,7 @@ class LeaderSession:
                 if not max_bytes and self._rests(partition, position):
                     continue
             del self._positions[key]
+            self._disarm(key)
             self._lazy.pop(key, None)  # a throttled position can wait for several things
             self._resting.pop(key, None)
             records: Buffer = b""
@@ -367,13 +374,16 @@ class LeaderSession:
                 if records:
                     self._count(partition, len(records))
                     sent_bytes += len(records)
-                    with_records.append(key)
+                    with_records.append(partition)
             response.add(data, records)
         if not response.partition_count:
             return None
         self._credit_bytes -= sent_bytes
+        self._gathering.sent(with_records, sent_bytes, now_ms)
         if sent_bytes <= SMALL_BYTES and not self._ready:
-            self._await_response(with_records)
+            # Logs that are flushed first are answered late, and each at its own time.
+            self._unanswered = {each.key for each in with_records if not each.log.owes_flush}
+            self._response_due_ms = now_ms + RESPONSE_MS_MAX
         return response.to_bytes()
 
     # --- throttled partitions --------------------------------------------------------------------------------
@@ -427,15 +437,15 @@ class LeaderSession:
 
     # --- the response ----------------------------------------------------------------------------------------
 
-    def _await_response(self, keys: Iterable[PartitionKey]) -> None:
-        """Logs that are flushed first are answered late, and each at its own time."""
-        self._unanswered = {key for key in keys if not self._partitions[key].log.owes_flush}
-        self._response_due_ms = self._clock.monotonic_ms() + RESPONSE_MS_MAX
-
-    def _must_wait(self) -> bool:
-        if not self._unanswered:
-            return False
-        left_ms = self._response_due_ms - self._clock.monotonic_ms()
+    def _must_wait(self, now_ms: int) -> bool:
+        """For the follower's answer to the last message, or for more batches."""
+        if self._unanswered:
+            left_ms = self._response_due_ms - now_ms
+        elif left_ms := self._gathering.left_ms(self._ready, now_ms):
+            for key in self._ready:  # to hear of the next batches
+                partition = self._partitions.get(key)
+                if partition is not None and partition.leader is not None:
+                    partition.leader.armed[self] = None
         if left_ms > 0:
             self._wake_later(left_ms)
             return True

@@ -273,7 +273,7 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
     def add_to(self, server: grpc.aio.Server) -> None:
         """Like the generated function, except that `Replicate` writes responses that are already encoded."""
         service = DESCRIPTOR.services_by_name["Replication"].full_name
-        replicate = grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString)
+        replicate: Any = grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString)
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"Replicate": replicate}),))
         replication_pb2_grpc.add_ReplicationServicer_to_server(self, server)  # the first handler of a method wins
 

@@ -1,0 +1,62 @@
+"""Decides whether a message to a follower waits for more batches, like a database's group commit. Pure.
+
+Most producers have five requests of 16 KB batches in flight, and send the next ones when these are acknowledged. If the
+first of those went out at once, the rest would follow in a second message, for ever. A message and its answer cost the
+brokers more than all of these batches do. So after a message with many batches, the next one waits for about as many.
+
+The wait is measured in round trips to the follower, so it is short or none where brokers have time to spare. Small
+loads never wait, and neither do producers with one request in flight, markers, or other partitions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from ..leader_replica import PartitionKey
+    from ..partition import Partition
+
+BYTES_MIN: Final = 32 * 1024
+BATCHES_MIN: Final = 4
+"""A message with fewer bytes or batches makes none wait."""
+ROUND_TRIPS_MAX: Final = 3
+WAIT_MS_MAX: Final = 20
+
+
+class Gathering:
+    """One for each follower's stream."""
+
+    def __init__(self) -> None:
+        self._last: dict[PartitionKey, tuple[Partition, int]] = {}  # with its count of produced batches at that time
+        self._awaited = 0  # batches
+        self._sent_ms = 0
+        self._wait_ms = 0
+        self._due_ms: int | None = None  # None until the wait begins
+
+    def sent(self, partitions: Iterable[Partition], size_bytes: int, now_ms: int) -> None:
+        """A message has gone out, with records of these partitions."""
+        before, count = self._last, 0
+        self._last = {}
+        if size_bytes >= BYTES_MIN:
+            for partition in partitions:
+                produced, earlier = partition.traffic.produces, before.get(partition.key)
+                self._last[partition.key] = (partition, produced)
+                count += 1 if earlier is None else produced - earlier[1]
+        self._awaited = count - count // 8 if count >= BATCHES_MIN else 0
+        self._sent_ms, self._wait_ms, self._due_ms = now_ms, 0, None
+
+    def answered(self, now_ms: int) -> None:
+        """The follower has answered for all of them."""
+        self._wait_ms = min(ROUND_TRIPS_MAX * (now_ms - self._sent_ms), WAIT_MS_MAX)
+
+    def left_ms(self, ready: Iterable[PartitionKey], now_ms: int) -> int:
+        """How long the next message should still wait, if these partitions have something to send; 0: not at all."""
+        if not self._awaited or not self._wait_ms or any(key not in self._last for key in ready):
+            return 0
+        arrived = sum(partition.traffic.produces - produced for partition, produced in self._last.values())
+        if not 0 < arrived < self._awaited:
+            return 0
+        if self._due_ms is None:
+            self._due_ms = now_ms + self._wait_ms
+        return max(0, self._due_ms - now_ms)
