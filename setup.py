@@ -1,4 +1,4 @@
-"""The optional compiled build: `KLAMM_COMPILE=1 pip install .`, which needs a C compiler and some minutes.
+"""The compiled build of the wheels and the image: `KLAMM_COMPILE=1 pip install .` needs a C compiler and some minutes.
 
 Everything else about the package is in pyproject.toml. mypyc compiles the modules that the producer and the broker
 use for every request to C extensions. They are the same Python code and do the same, only faster.
@@ -27,6 +27,7 @@ MODULES = (
     "broker/kafka/handlers/produce",
     "broker/kafka/handlers/shared/fetch_request",
     "broker/kafka/handlers/shared/fetch_session",
+    "broker/kafka/handlers/shared/leader_hints",
     "broker/kafka/outbox",
     "broker/kafka/sasl_login",
     "broker/log/consumer_read",
@@ -68,6 +69,7 @@ MODULES = (
     "broker/replication/rules/offsets",
     "broker/replication/streams/encoded_response",
     "broker/replication/streams/follower_session",
+    "broker/replication/streams/gathering",
     "broker/replication/streams/leader_session",
     "broker/replication/traffic",
     "client/produce/accumulator",
@@ -110,7 +112,11 @@ def extensions() -> list[Any]:
     files = [str(package / f"{name}.py") for name in MODULES]
     level = "0" if HOW == "quickly" else "2"
     compiling = {"opt_level": level, "debug_level": "0", "multi_file": True}
-    return list(mypycify([*options, *files], target_dir=str(base / "c"), group_name="klamm", **compiling))
+    made = list(mypycify([*options, *files], target_dir=str(base / "c"), group_name="klamm", **compiling))
+    for extension in made if os.name == "posix" else ():
+        # The modules call each other directly. And a warning of a newer compiler must not stop an installation.
+        extension.extra_compile_args = [*extension.extra_compile_args, "-fvisibility=hidden", "-Wno-error"]
+    return made
 
 
 class ParallelBuild(build_ext):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...cluster.security.acls import Operation, ResourceType
@@ -201,7 +200,7 @@ class ClientPartitions:
             return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
-        return with_refused(self._replicas.reader.read(replace(fetch, partitions=readable, first=first)), refused)
+        return with_refused(self._replicas.reader.read(fetch.replace(partitions=readable, first=first)), refused)
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """None if the outcomes of `read` can be sent at once. Otherwise a future that is done when to `read` again."""

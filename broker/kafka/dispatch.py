@@ -13,7 +13,7 @@ import struct
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import Any, Final, NamedTuple, Never, Protocol
+from typing import Any, Final, Never, Protocol
 
 from ...cluster.process.monitoring.metrics import Histogram
 from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, OutdatedVersionError, UnservedVersionError, WireError, WireReader
@@ -63,14 +63,19 @@ class Responder(Protocol):
         """Reads nothing and begins no more requests for this time. Responses still go out."""
 
 
-class _Header(NamedTuple):
+class _Header:
     """The decoded header of the previous request, with its bytes except for the correlation id."""
 
-    key_and_version: bytes
-    rest: bytes
-    route: Route
-    context: RequestContext
-    position: int  # where the body begins
+    __slots__ = ("context", "key_and_version", "position", "rest", "route")
+
+    def __init__(
+        self, key_and_version: bytes, rest: bytes, route: Route, context: RequestContext, position: int
+    ) -> None:
+        self.key_and_version = key_and_version
+        self.rest = rest
+        self.route = route
+        self.context = context
+        self.position = position  # where the body begins
 
 
 class Dispatcher:

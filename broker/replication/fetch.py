@@ -211,7 +211,7 @@ class Reader:
             self._large_responses.make_room()
             aborted = () if fetch.read_committed else None
             outcome = _fetch_outcome(partition, high_watermark, last_stable_offset, aborted_transactions=aborted)
-            return outcome._replace(lacks_memory=True)
+            return outcome.replace(lacks_memory=True)
         except KafkaStorageError as error:
             partition.suspend(error)
             partition.traffic.fetch_failed()

@@ -7,7 +7,7 @@ dataclasses, which take three times as long to make. Pure.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...cluster.clock import Clock
@@ -102,23 +102,37 @@ class PartitionFetch(NamedTuple):
     last_fetched_epoch: LeaderEpoch | None = None  # set: report where the logs diverge (KIP-320)
 
 
-@dataclass(frozen=True, slots=True)
-class Fetch:
+class Fetch(Value):
     """A request for several partitions, the most important first."""
 
-    partitions: Sequence[PartitionFetch]
-    max_wait_ms: int
-    min_bytes: int
-    max_bytes: int  # for all partitions; the first batch is read even if it is larger
-    read_committed: bool = False
-    from_any_replica: bool = False  # followers may answer too, with records that they know to be committed (KIP-392)
-    rack: str = ""  # set: name a replica in this rack that should be read instead
-    listener: str = KAFKA_LISTENER  # the replica's broker must have one with this name
-    first: int = 0  # the index of the partition with which reading begins
-    # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
-    confirmed: set[tuple[str, int, LeaderEpoch]] = field(default_factory=set)
-    # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
-    beside_aborted: list[str] = field(default_factory=list)
+    def __init__(
+        self,
+        partitions: Sequence[PartitionFetch],
+        max_wait_ms: int,
+        min_bytes: int,
+        max_bytes: int,
+        read_committed: bool = False,
+        from_any_replica: bool = False,
+        rack: str = "",
+        listener: str = KAFKA_LISTENER,
+        first: int = 0,
+        confirmed: set[tuple[str, int, LeaderEpoch]] | None = None,
+        beside_aborted: list[str] | None = None,
+    ) -> None:
+        self.partitions: Final = partitions
+        self.max_wait_ms: Final = max_wait_ms
+        self.min_bytes: Final = min_bytes
+        self.max_bytes: Final = max_bytes  # for all partitions; the first batch is read even if it is larger
+        self.read_committed: Final = read_committed
+        # Followers may answer too, with records that they know to be committed (KIP-392).
+        self.from_any_replica: Final = from_any_replica
+        self.rack: Final = rack  # set: name a replica in this rack that should be read instead
+        self.listener: Final = listener  # the replica's broker must have one with this name
+        self.first: Final = first  # the index of the partition with which reading begins
+        # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
+        self.confirmed: Final = set() if confirmed is None else confirmed
+        # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
+        self.beside_aborted: Final = [] if beside_aborted is None else beside_aborted
 
 
 def end_of(records: Buffer) -> int:
@@ -127,25 +141,40 @@ def end_of(records: Buffer) -> int:
     return last.next_offset
 
 
-class FetchOutcome(NamedTuple):
+class FetchOutcome(Value):
     """`records` begins with the batch that contains the requested offset, so it may start at a lower one."""
 
-    error: ErrorCode
-    message: str = ""
-    high_watermark: Offset | None = None
-    last_stable_offset: Offset | None = None
-    log_start_offset: Offset | None = None
-    records: Buffer = b""
-    diverging_epoch: tuple[LeaderEpoch, Offset] | None = None  # largest epoch not above the reader's, and its end
-    preferred_read_replica: BrokerId | None = None  # set: nothing was read, because this replica is nearer (KIP-392)
-    to_be_confirmed: bool = False  # the offset is out of range if this broker still leads
-    # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
-    aborted_transactions: Sequence[AbortedTransaction] | None = None
-    lacks_memory: bool = False  # for the next batch, which is large (`large_responses.py`)
+    def __init__(
+        self,
+        error: ErrorCode,
+        message: str = "",
+        high_watermark: Offset | None = None,
+        last_stable_offset: Offset | None = None,
+        log_start_offset: Offset | None = None,
+        records: Buffer = b"",
+        diverging_epoch: tuple[LeaderEpoch, Offset] | None = None,
+        preferred_read_replica: BrokerId | None = None,
+        to_be_confirmed: bool = False,
+        aborted_transactions: Sequence[AbortedTransaction] | None = None,
+        lacks_memory: bool = False,
+    ) -> None:
+        self.error: Final = error
+        self.message: Final = message
+        self.high_watermark: Final = high_watermark
+        self.last_stable_offset: Final = last_stable_offset
+        self.log_start_offset: Final = log_start_offset
+        self.records: Final = records
+        self.diverging_epoch: Final = diverging_epoch  # the largest epoch not above the reader's, and its end
+        # Set: nothing was read, because this replica is nearer (KIP-392).
+        self.preferred_read_replica: Final = preferred_read_replica
+        self.to_be_confirmed: Final = to_be_confirmed  # the offset is out of range if this broker still leads
+        # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
+        self.aborted_transactions: Final = aborted_transactions
+        self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
 
     def without_records(self) -> FetchOutcome:
         """For a client that has used up its quota."""
-        return self._replace(records=b"", aborted_transactions=None)
+        return self.replace(records=b"", aborted_transactions=None)
 
     @property
     def is_urgent(self) -> bool:

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from .partitions import Partitions
 
 _GIVEN_UP: Final = ProduceOutcome(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.message)
+_NO_ERROR: Final = ErrorCode.NONE  # Python 3.11 is slow to look up a member of an enum
 _CONFIRMATION: Final = Offset(-1)
 """In a `Wait`, in place of an offset: the outcome only counts if the followers confirm that this broker still leads."""
 
@@ -208,7 +209,7 @@ class Appender:
         traffic.bytes_in += len(request.records)
         traffic.messages_in += appended.last_offset - appended.base_offset + 1
         outcome = ProduceOutcome(
-            ErrorCode.NONE, "", appended.base_offset, appended.log_append_time_ms, partition.log.log_start_offset
+            _NO_ERROR, "", appended.base_offset, appended.log_append_time_ms, partition.log.log_start_offset
         )
         required = Offset(appended.last_offset + 1)
         if acks != ACKS_ALL or state.high_watermark >= required:

@@ -14,7 +14,6 @@ The list of aborted transactions is null under read_uncommitted: to some clients
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Final
 
 from ....proto.errors import ErrorCode
@@ -70,8 +69,8 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
 
     def read_again(_: object) -> Parts:
         # Many fetches may have waited for the same records, and each response leaves less memory for the next one.
-        max_bytes = min(fetch.max_bytes, broker.unsent_responses.bytes_for_one)
-        return response(partitions.read(replace(fetch, max_bytes=max_bytes)))
+        max_bytes = broker.unsent_responses.bytes_for_one
+        return response(partitions.read(fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)))
 
     return Deferred(waiting, read_again)
 

@@ -112,6 +112,8 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch |
     """Decodes a flexible request with one batch in a third of the time. Returns None for any other request."""
     length: int  # compiled code calculates faster with numbers whose type it knows
     size: int
+    topic_count: int
+    partition_count: int
     try:
         length, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
         transactional_id = None

@@ -57,6 +57,11 @@ def trim_run(
     epoch: int | None = None
     epoch_end: int | None = -1
     view = memoryview(data)
+    base: int  # compiled code calculates faster with numbers whose type it knows
+    batch_length: int
+    batch_epoch: int
+    magic: int
+    delta: int
     while length - position >= HEADER_SIZE:
         base, batch_length, batch_epoch, magic, crc, _, delta = _READ_FIELDS.unpack_from(data, position)
         batch_end = position + LENGTH_OVERHEAD + batch_length

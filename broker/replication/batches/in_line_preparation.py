@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final, cast
 
 from ....cluster.topic_config import TopicConfig
+from ....proto.build_info import IS_COMPILED
 from ....proto.errors import InvalidRecordError
 from ....proto.records.batch import COMPRESSION_MASK, HEADER_SIZE, Buffer, RecordBatchHeader
 from ....proto.records.check import RecordCheck
@@ -17,7 +18,6 @@ from .prepared_batch import (
     IN_LINE_BYTES_MAX,
     IN_LINE_DECOMPRESSED_BYTES_MAX,
     IN_LINE_RECORDS_MAX,
-    IS_COMPILED,
     READ_MAX,
     PreparedBatch,
     may_be_invalid,

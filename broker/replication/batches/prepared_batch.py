@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ....cluster.topic_config import NO_DECOMPRESSED_LIMIT, TopicConfig
-from ....proto.records import check as record_check
+from ....proto.build_info import IS_COMPILED
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     LOG_APPEND_TIME_FLAG,
@@ -26,7 +26,6 @@ IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
 """Decompression takes less time."""
 TIMESTAMP_MAX: Final = 2**63 - 1
 
-IS_COMPILED: Final = not str(record_check.__file__).endswith(".py")
 READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
 """How many records may be read one by one before other requests are served. Compiled code is more than ten times as
 fast (setup.py)."""
@@ -89,8 +88,8 @@ def may_be_invalid(
     if oldest == newest == -1:
         return False  # the records have no timestamps
     return (
-        oldest < wall_ms - config.message_timestamp_before_max_ms
-        or newest > wall_ms + config.message_timestamp_after_max_ms
+        wall_ms - oldest > config.message_timestamp_before_max_ms
+        or newest - wall_ms > config.message_timestamp_after_max_ms
         or newest > TIMESTAMP_MAX
     )
 
