@@ -295,7 +295,7 @@ class Segment:
             largest = self._largest = (max_timestamp, last_offset)
         if self._bytes_since_index_entry > self._interval:
             self.offset_index.append(last_offset, position)
-            self.time_index.maybe_append(*largest)
+            self.time_index.maybe_append(largest[0], largest[1])
             self._bytes_since_index_entry = 0
         self._bytes_since_index_entry += size
         self.size = position + size
