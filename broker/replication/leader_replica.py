@@ -129,6 +129,7 @@ class LeaderReplica:
         self.fetches: Final = FetchQueue()
         self._stable_fetches: StableFetches | None = None  # once a consumer has waited under read_committed
         self.guards: Final = TransactionGuards(log)
+        self.produced_batches = 0  # by clients, in this leader epoch
         self.armed: Final[dict[ArmedStream, None]] = {}
         # End offsets and sizes of the batches above the high watermark, which waiting fetches count.
         self._uncommitted: Final[deque[tuple[Offset, int]]] = deque()
@@ -218,6 +219,8 @@ class LeaderReplica:
         if not appended.duplicate:
             if is_unusual:
                 self.guards.batch_appended(header.producer_id)
+            if not is_own_state:
+                self.produced_batches += 1
             self._appended(len(records), now_ms)
         return appended
 

@@ -2,10 +2,11 @@
 
 Most producers have five requests of 16 KB batches in flight, and send the next ones when these are acknowledged. If the
 first of those went out at once, the rest would follow in a second message, for ever. A message and its answer cost the
-brokers more than all of these batches do. So after a message with many batches, the next one waits for about as many.
+brokers more than all of these batches do. So after a message with several batches of one partition, the next one waits
+for about as many.
 
 The wait is measured in round trips to the follower, so it is short or none where brokers have time to spare. Small
-loads never wait, and neither do producers with one request in flight, markers, or other partitions.
+loads never wait. Neither do markers, other partitions, or a lone producer with one request in flight.
 """
 
 from __future__ import annotations
@@ -14,12 +15,11 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from ..leader_replica import PartitionKey
-    from ..partition import Partition
+    from ..leader_replica import LeaderReplica, PartitionKey
 
 BYTES_MIN: Final = 32 * 1024
-BATCHES_MIN: Final = 4
-"""A message with fewer bytes or batches makes none wait."""
+BATCHES_MIN: Final = 3
+"""A message with fewer bytes, or fewer batches of each partition, makes none wait."""
 ROUND_TRIPS_MAX: Final = 3
 WAIT_MS_MAX: Final = 20
 
@@ -28,22 +28,23 @@ class Gathering:
     """One for each follower's stream."""
 
     def __init__(self) -> None:
-        self._last: dict[PartitionKey, tuple[Partition, int]] = {}  # with its count of produced batches at that time
+        self._last: dict[PartitionKey, tuple[LeaderReplica, int]] = {}  # with its `produced_batches` at that time
         self._awaited = 0  # batches
         self._sent_ms = 0
         self._wait_ms = 0
         self._due_ms: int | None = None  # None until the wait begins
 
-    def sent(self, partitions: Iterable[Partition], size_bytes: int, now_ms: int) -> None:
+    def sent(self, leaders: Iterable[LeaderReplica], size_bytes: int, now_ms: int) -> None:
         """A message has gone out, with records of these partitions."""
-        before, count = self._last, 0
+        before, total, most = self._last, 0, 0
         self._last = {}
         if size_bytes >= BYTES_MIN:
-            for partition in partitions:
-                produced, earlier = partition.traffic.produces, before.get(partition.key)
-                self._last[partition.key] = (partition, produced)
-                count += 1 if earlier is None else produced - earlier[1]
-        self._awaited = count - count // 8 if count >= BATCHES_MIN else 0
+            for leader in leaders:
+                produced, earlier = leader.produced_batches, before.get(leader.key)
+                self._last[leader.key] = (leader, produced)
+                count = produced - earlier[1] if earlier is not None and earlier[0] is leader else 1
+                total, most = total + count, max(most, count)
+        self._awaited = total - total // 8 if most >= BATCHES_MIN else 0
         self._sent_ms, self._wait_ms, self._due_ms = now_ms, 0, None
 
     def answered(self, now_ms: int) -> None:
@@ -54,7 +55,7 @@ class Gathering:
         """How long the next message should still wait, if these partitions have something to send; 0: not at all."""
         if not self._awaited or not self._wait_ms or any(key not in self._last for key in ready):
             return 0
-        arrived = sum(partition.traffic.produces - produced for partition, produced in self._last.values())
+        arrived = sum(leader.produced_batches - produced for leader, produced in self._last.values())
         if not 0 < arrived < self._awaited:
             return 0
         if self._due_ms is None:

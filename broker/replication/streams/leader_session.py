@@ -379,7 +379,7 @@ class LeaderSession:
         if not response.partition_count:
             return None
         self._credit_bytes -= sent_bytes
-        self._gathering.sent(with_records, sent_bytes, now_ms)
+        self._gathering.sent([each.leader for each in with_records if each.leader is not None], sent_bytes, now_ms)
         if sent_bytes <= SMALL_BYTES and not self._ready:
             # Logs that are flushed first are answered late, and each at its own time.
             self._unanswered = {each.key for each in with_records if not each.log.owes_flush}

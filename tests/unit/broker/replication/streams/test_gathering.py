@@ -29,7 +29,6 @@ class Loaded(SessionFixture):
     def produce(self, count: int, size: int = LARGE) -> None:
         for _ in range(count):
             self.append(0, size)
-            self.partition.traffic.produces += 1
 
     def sent(self) -> int:
         """The number of batches in the next message."""
@@ -62,13 +61,23 @@ def test_it_waits_for_three_round_trips_at_most(round_trip_ms: int, wait_ms: int
 
 @pytest.mark.parametrize(
     "load",
-    [{"count": 3}, {"size": 1_000}, {"round_trip_ms": 0}, {"count": 20}],
+    [{"count": 2}, {"size": 1_000}, {"round_trip_ms": 0}, {"count": 20}],
     ids=["few batches", "few bytes", "a fast follower", "a large message"],
 )
 def test_other_loads_do_not_wait(load: dict[str, int]) -> None:
     leader = Loaded(**load)
     leader.produce(1)
     assert leader.sent() == 1
+
+
+def test_a_producer_with_one_request_in_flight_does_not_wait_for_its_other_partitions() -> None:
+    leader = SessionFixture(6)
+    for offset, count in enumerate((6, 6, 6, 1)):
+        leader.host.clock.now_ms += 2
+        leader.arm(*(at(offset, number, last_epoch=5 if offset else -1) for number in range(6)))
+        for number in range(count):
+            leader.append(number, LARGE)
+        assert sum(bool(data.records) for data in leader.responses()) == count
 
 
 def test_another_partition_does_not_wait() -> None:
