@@ -43,7 +43,7 @@ assert sys.platform == "linux"  # for mypy: on other systems no launcher is star
 
 _CONTROLLER: Final = "klamm.controller"
 _OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
-IDLE_SECONDS_MAX: Final = 15.0
+IDLE_SECONDS_MAX: Final = 10.0
 """A new launcher takes about half a second, so tests that are this slow hardly notice it."""
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
