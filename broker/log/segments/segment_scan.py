@@ -8,6 +8,7 @@ if the two overlap, both count as damaged: nobody can tell which of them is wron
 
 The value of a record may hold bytes that look like a batch. So a batch after damage counts only if a neighbour confirms
 it: the header of the damaged batch leads to it, or it leads to the next header or to the end of the segment.
+The end of the segment does not confirm its base offset, so there the damaged headers must not contradict that.
 """
 
 from __future__ import annotations
@@ -232,7 +233,7 @@ class SegmentScan:
                 return position, found
         for position in self._candidates(damaged + HEADER_SIZE):
             found = self._confirmed(position, expected, None)
-            if found is not None:
+            if found is not None and not self._is_contradicted(position, damaged, expected):
                 return position, found
         return self._size, expected if self._end_offset is None else self._end_offset
 
@@ -246,6 +247,18 @@ class SegmentScan:
         if header.base_offset != follows and not self._leads_on(position, header):
             return None
         return header.base_offset if self._check(position, header.base_offset)[0] is not None else None
+
+    def _is_contradicted(self, position: int, damaged: int, expected: int) -> bool:
+        """True if this is the last batch, and sound headers lead to it from `damaged` with another offset."""
+        last = self._header(position)
+        if self._gaps or last is None or self._header(position + last.size_bytes) is not None:
+            return False
+        while damaged < position and (header := self._header(damaged)) is not None:
+            has_its_count = header.record_count == header.last_offset_delta + 1
+            if header.base_offset != expected or header.size_bytes < HEADER_SIZE or not has_its_count:
+                return False
+            damaged, expected = damaged + header.size_bytes, header.next_offset
+        return damaged == position and expected != last.base_offset
 
     def _leads_on(self, position: int, header: RecordBatchHeader) -> bool:
         """True if the next header, or the end of the segment, is where this header says."""

@@ -65,6 +65,24 @@ def test_rule_39_any_flipped_bit_costs_exactly_its_batch(number: int) -> None:
         assert (damaged.position, damaged.end_position) == (number * SIZE, (number + 1) * SIZE)
 
 
+@pytest.mark.parametrize("damaged_count", [1, 2])
+def test_rule_39_the_last_batch_does_not_move_the_log_end_against_the_headers_before_it(damaged_count: int) -> None:
+    data = _file([100, 102, 104, 106])
+    for number in range(3 - damaged_count, 3):
+        data[(number + 1) * SIZE - 3] ^= 1
+    data[3 * SIZE + 6] ^= 8  # its base offset
+    whole, (damaged,) = _scan(data, None)
+    end_offset = 106 - 2 * damaged_count
+    assert (whole[-1], _offsets([damaged]), damaged.end_position) == (end_offset - 2, [(end_offset,) * 2], len(data))
+
+
+def test_rule_39_a_flipped_bit_before_the_last_batch_does_not_cost_that_one() -> None:
+    for bit in range(8 * SIZE):
+        data = _file([100, 102, 104])
+        data[SIZE + bit // 8] ^= 1 << bit % 8
+        assert _scan(data, None)[0] == [100, 104], bit
+
+
 def test_a_whole_batch_between_two_damaged_ones_is_found() -> None:
     data = _file([100, 102, 104, 106])
     data[SIZE - 3] ^= 1
