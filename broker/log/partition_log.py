@@ -37,6 +37,7 @@ from ...proto.records.batch import (
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
 from .damage import LogDamage
 from .disk_gauge import DiskGauge
+from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
 from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
@@ -91,6 +92,7 @@ class PartitionLog:
         # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
         # the log end up to it were committed, and only other replicas can have them (rule 40).
         self.missing_up_to = Offset(0)
+        self.missing_epoch: EpochEntry | None = None  # the latest one that it had then
         self.damage = LogDamage(
             storage,
             parts.segments,

@@ -143,7 +143,8 @@ def _replaced_from(watched: _Watched, epoch: int) -> int | None:
     log, known = watched.partition.log, watched.short.latest_epoch
     if known is not None and known.start_offset < watched.short.missing_up_to and epoch < known.epoch:
         return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
-    # The copy of a compacted log takes an epoch to begin too early.
-    if watched.newest_epoch is not None and epoch > watched.newest_epoch and not log.offset_gaps.allowed:
+    # Where compaction has left gaps, a copy takes an epoch to begin too early.
+    is_compacted = watched.short.missing_up_to <= max(log.cleaned_to, log.cleaned_by)
+    if watched.newest_epoch is not None and epoch > watched.newest_epoch and not is_compacted:
         return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
     return None

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicPartition
+from ..epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
@@ -85,7 +86,7 @@ class Checkpointer:
             cleaned={log.topic_partition: log.cleaned_to for log in logs if log.cleaned_to},
             facts={
                 log.topic_partition: LogFacts(
-                    log.topic_id, log.missing_up_to, log.epoch_cache.latest_entry, crcs.get(log.topic_partition, NO_CRC)
+                    log.topic_id, log.missing_up_to, _latest_epoch(log), crcs.get(log.topic_partition, NO_CRC)
                 )
                 for log in logs
             },
@@ -138,3 +139,8 @@ class Checkpointer:
             for name, recovery_point in offsets.recovery_points.items()
         }
         self.files.write(replace(offsets, recovery_points=lowered), self.files.generation)
+
+
+def _latest_epoch(log: PartitionLog) -> EpochEntry | None:
+    """While records are missing, the epoch that they had: the next start must tell them from others too."""
+    return (log.missing_epoch if log.missing_up_to else None) or log.epoch_cache.latest_entry

@@ -408,7 +408,7 @@ class LogManager:
     def _take_shortage(self, log: PartitionLog) -> None:
         short = self.short_logs.get(log.topic_partition)
         if short is not None and short.topic_id in (None, log.topic_id):
-            log.missing_up_to = short.missing_up_to
+            log.missing_up_to, log.missing_epoch = short.missing_up_to, short.latest_epoch
 
     def _log_failed(self, topic_partition: TopicPartition) -> None:
         if self.failure is None:

@@ -64,8 +64,9 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
     simulated(test)
 
 
+@pytest.mark.parametrize("restarts", [0, 1])
 @pytest.mark.parametrize("has_tail", [True, False], ids=["by a tail that was never committed", "by new records"])
-def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_tail: bool) -> None:
+def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_tail: bool, restarts: int) -> None:
     """Broker 1 was away while the others committed offsets 1 and 2, and then both lose these."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -89,6 +90,10 @@ def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_
             broker = cluster.brokers[BrokerId(number)]
             broker.disk.overwrite(broker.segment("t", 0), broker.disk.contents()[broker.segment("t", 0)][:size])
             cluster.cut(1, number, break_streams=True)
+        for broker in [cluster.brokers[BrokerId(number)] for number in (2, 3)] * restarts:
+            await broker.start()
+            await asyncio.sleep(6)
+            await broker.kill()
         for broker in cluster.brokers.values():
             await broker.start()
         await cluster.until(lambda: any(led(cluster, number) for number in (1, 2, 3)))
