@@ -96,7 +96,7 @@ class MissingRecords:
         partition, up_to = watched.partition, watched.short.missing_up_to
         log, is_filled = partition.log, 0 < up_to <= partition.log.log_end_offset
         epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if is_filled else None
-        replaced_from = None if epoch is None else _replaced_from(watched, epoch)
+        replaced_from = _replaced_from(watched, min(up_to, log.log_end_offset))
         if watched.lost_in_epoch is not None:
             are_back = epoch is not None and epoch < watched.lost_in_epoch and replaced_from is None
             if self._clock.monotonic_ms() < watched.until_ms and not are_back:
@@ -136,15 +136,18 @@ class MissingRecords:
         )
 
 
-def _replaced_from(watched: _Watched, epoch: int) -> int | None:
-    """Returns from where on the log has other records than it has lost; None if they may be the same. `epoch` is the
-    one that it has now at the last of their offsets.
+def _replaced_from(watched: _Watched, end_offset: int) -> int | None:
+    """Returns from where on the log has other records than it has lost; None if those below `end_offset` may be the
+    same.
     """
     log, known = watched.partition.log, watched.short.latest_epoch
-    if known is not None and known.start_offset < watched.short.missing_up_to and epoch < known.epoch:
+    epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
+    if epoch is None:
+        return None
+    if known is not None and known.start_offset < end_offset and epoch < known.epoch:
         return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
     # Where compaction has left gaps, a copy takes an epoch to begin too early.
-    is_compacted = watched.short.missing_up_to <= max(log.cleaned_to, log.cleaned_by)
+    is_compacted = end_offset <= max(log.cleaned_to, log.cleaned_by)
     if watched.newest_epoch is not None and epoch > watched.newest_epoch and not is_compacted:
         return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
     return None

@@ -65,8 +65,8 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
 
 
 @pytest.mark.parametrize("restarts", [0, 1])
-@pytest.mark.parametrize("has_tail", [True, False], ids=["by a tail that was never committed", "by new records"])
-def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_tail: bool, restarts: int) -> None:
+@pytest.mark.parametrize("tail", [3, 1, 0], ids=["by a tail that was never committed", "in part", "by new records"])
+def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(tail: int, restarts: int) -> None:
     """Broker 1 was away while the others committed offsets 1 and 2, and then both lose these."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -76,7 +76,7 @@ def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_
         size = len(cluster.brokers[BrokerId(1)].disk.contents()[path])
         for number in (2, 3):
             cluster.cut(1, number, break_streams=True)
-        for _ in range(3 * has_tail):
+        for _ in range(tail):
             assert not (await produce(cluster, 1, acks=1)).error
         await cluster.brokers[BrokerId(1)].kill()
         cluster.mend_all()
@@ -98,10 +98,10 @@ def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(has_
             await broker.start()
         await cluster.until(lambda: any(led(cluster, number) for number in (1, 2, 3)))
         leader = cluster.partition("t", 0).leader or 0
-        for _ in range(3 * (not has_tail)):
+        for _ in range(0 if tail else 3):
             assert not (await produce(cluster, leader, acks=1)).error
         cluster.mend_all()
-        await cluster.until(lambda: all(partition(cluster, number).log.log_end_offset == 4 for number in (1, 2, 3)))
+        await cluster.until(lambda: {partition(cluster, n).log.log_end_offset for n in (1, 2, 3)} == {1 + (tail or 3)})
         await asyncio.sleep(5)
         assert faults(cluster, 2) == faults(cluster, 3) == [(ProblemKind.RECORDS_LOST, 1, 3)]
 
