@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import importlib
+import re
 import sys
 from collections.abc import Iterator
+from pathlib import Path
+from types import GetSetDescriptorType
 
+import klamm
 import pytest
 from klamm.proto.build_info import IS_COMPILED
 
@@ -39,3 +43,13 @@ def test_no_interpreted_class_extends_a_compiled_one() -> None:
     """There could be no objects of it."""
     for found in classes():
         assert MYPYC_MARK in vars(found) or not any(MYPYC_MARK in vars(base) for base in found.__mro__), found
+
+
+def test_nobody_reads_a_field_of_objects_from_their_compiled_class() -> None:
+    """Unless it is a `ClassVar` or `Final`, they would get a descriptor instead of the value."""
+    compiled = {each.__name__: each for each in classes() if MYPYC_MARK in vars(each)}
+    read = re.compile(rf"\b({'|'.join(compiled)})\.([a-z_]\w*)")
+    for path in Path(klamm.__file__).parent.rglob("*.py"):
+        code = re.sub(r"`[^`\n]*`", "", path.read_text(encoding="utf-8"))  # comments name fields like that
+        for name, field in read.findall(code):
+            assert not isinstance(getattr(compiled[name], field, None), GetSetDescriptorType), (path, name, field)

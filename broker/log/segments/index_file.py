@@ -8,7 +8,7 @@ indexes rebuilt. A file is compared with its checksum whenever it is loaded (rul
 from __future__ import annotations
 
 import struct
-from typing import Self
+from typing import ClassVar, Self
 
 from crc32c import crc32c
 
@@ -20,7 +20,7 @@ from ..errors import CorruptFileError
 class IndexFile:
     """A sorted array of entries, loaded when first needed."""
 
-    entry: struct.Struct
+    entry: ClassVar[struct.Struct]
 
     def __init__(self, file_system: FileSystem, path: str, base_offset: int, size_bytes_max: int) -> None:
         self._file_system = file_system

@@ -6,6 +6,7 @@ An entry is (last offset of a batch minus the segment's base offset, position of
 from __future__ import annotations
 
 import struct
+from typing import ClassVar
 
 from ..errors import CorruptFileError
 from .index_file import IndexFile
@@ -14,7 +15,7 @@ from .index_file import IndexFile
 class OffsetIndex(IndexFile):
     """Gets a new entry every index.interval.bytes."""
 
-    entry = struct.Struct(">ii")
+    entry: ClassVar[struct.Struct] = struct.Struct(">ii")
 
     def append(self, last_offset: int, position: int) -> None:
         """Adds an entry for the batch at `position`, which ends with `last_offset`."""

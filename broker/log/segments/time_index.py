@@ -7,6 +7,7 @@ the timestamp. Both increase from entry to entry, although the timestamps of the
 from __future__ import annotations
 
 import struct
+from typing import ClassVar
 
 from .index_file import IndexFile
 
@@ -14,7 +15,7 @@ from .index_file import IndexFile
 class TimeIndex(IndexFile):
     """Gets a new entry together with the offset index, if the largest timestamp has increased."""
 
-    entry = struct.Struct(">qi")
+    entry: ClassVar[struct.Struct] = struct.Struct(">qi")
 
     def maybe_append(self, timestamp_ms: int, offset: int) -> None:
         """Adds the largest timestamp so far, and the last offset of its batch, unless it has them already."""
