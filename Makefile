@@ -52,7 +52,7 @@ cluster-down: run-env  ## stop the cluster; its data is kept
 	@$(BIN)/klamm down
 
 cluster-status: run-env  ## show the state of controllers, brokers and topics
-	@$(BIN)/klamm status
+	@$(BIN)/klamm status --profile local
 
 cluster-clean: run-env  ## delete the cluster and its data, after asking
 	@$(BIN)/klamm clean

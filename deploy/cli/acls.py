@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from typing import Annotated
 
@@ -13,7 +12,19 @@ from ...proto.access_control import (
     AccessControlFilter,
 )
 from ..terminal.acl_options import Grant, check_new, entries, filters, parse_pattern_type, parse_role, resources
-from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, print_table, say
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    fail,
+    is_interactive,
+    print_json,
+    print_table,
+    say,
+)
 from .commands import command_group
 
 commands = command_group()
@@ -139,7 +150,7 @@ def remove_acls(
     producer: IsProducer = False,
     consumer: IsConsumer = False,
     idempotent: IsIdempotent = False,
-    force: Annotated[bool, typer.Option("--force", help="Do not ask for confirmation.")] = False,
+    force: Annotated[bool, typer.Option("--yes", "-y", "--force", help="Do not ask for confirmation.")] = False,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
@@ -157,13 +168,13 @@ def remove_acls(
     wanted = filters(chosen, pattern_type, named)
     with connected_admin(bootstrap_servers) as admin:
         meant = list(dict.fromkeys(entry for each in wanted for entry in admin.describe_acls(each)))
-        if meant and not force:
-            if not sys.stdin.isatty():
-                fail(f"this removes {len(meant)} ACLs; confirm with --force")
-            for entry in meant:
-                say(str(entry), sys.stderr)
-            typer.confirm(f"Remove these {len(meant)} ACLs?", abort=True, err=True)
+        if meant and not force and not is_interactive():
+            fail(f"this removes {len(meant)} ACLs on {cluster_at(bootstrap_servers)}; confirm with --yes or --force")
+        if meant:
+            confirm(f"Remove these {len(meant)} ACLs", bootstrap_servers, yes=force, details=meant)
         removed = admin.delete_acls(wanted) if meant else []
+    if removed and not as_json:
+        say(f"Removed on {cluster_at(bootstrap_servers)}:")
     _print(removed, as_json)
 
 

@@ -36,6 +36,7 @@ COMMANDS: Final = (
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
     LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
     LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
+    LazyCommand("profile", "profiles:commands", "Name the clusters that you work with, and log in to them."),
     LazyCommand("topics", "topics:commands", "Create, list, describe, alter and delete topics."),
     LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
     LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
@@ -79,8 +80,7 @@ def main() -> None:
             stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
     try:
         with ended_like_ctrl_c():
-            # Commands call `obj` if the user has named no bootstrap servers.
-            sys.exit(app(prog_name="klamm", obj=_default_servers, standalone_mode=False))
+            sys.exit(app(prog_name="klamm", obj=_chosen_servers, standalone_mode=False))
     except CommandLineError as error:
         shown = io.StringIO()
         error.show(shown)
@@ -111,7 +111,9 @@ def klamm(
     """Start and manage a Klamm cluster on this machine, and administer, read and write any cluster."""
 
 
-def _default_servers() -> str | None:
-    from .folder import bootstrap_servers_here  # here, because it imports all that manages local processes
+def _chosen_servers(servers: str | None, profile: str | None) -> str | None:
+    if servers is not None and profile is None:
+        return servers
+    from .chosen_cluster import chosen_servers  # here, because it imports all that manages local processes
 
-    return bootstrap_servers_here()
+    return chosen_servers(servers, profile)

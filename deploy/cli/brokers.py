@@ -17,7 +17,9 @@ from ..machine.standing_cluster import StandingCluster
 from ..terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
+    confirm,
     connected_admin,
     fail,
     print_json,
@@ -195,13 +197,14 @@ def may_stop(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None
 
 @commands.command("unregister")
 @client_errors()
-def unregister_broker(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None:
+def unregister_broker(broker: Broker, yes: Yes = False, bootstrap_servers: BootstrapServers = None) -> None:
     """Remove a broker that will not come back.
 
     Until then, new topics may still be placed on it. This works on any cluster.
     """
     number = parse_node(broker, BROKER, "BROKER")
     with connected_admin(bootstrap_servers) as admin:
+        confirm(f"Unregister broker-{number}", bootstrap_servers, yes=yes)
         _unregister(admin, number)
 
 

@@ -3,18 +3,20 @@
     klamm topics --create --topic orders      is    klamm topics create orders
     klamm groups --describe --group billing   is    klamm groups describe billing
 
-For an unknown command they name the one that was probably meant, wherever it is.
+For an unknown command they name the one that was probably meant, wherever it is; but none that may delete more.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from difflib import get_close_matches
+from difflib import SequenceMatcher, get_close_matches
 from importlib import import_module
 from typing import Any, Final
 
 import typer
 from typer.core import TyperCommand, TyperGroup
+
+from ..terminal.output import PROFILE
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
 """The class of all errors in what a user typed. It is click's or a copy of it, depending on the version of typer."""
@@ -42,6 +44,10 @@ _SAME_WORDS: Final = {
     "stop": "down",
     "update": "alter",
 }
+_DELETING: Final = ("abort", "clean", "delete", "drop", "give-up", "remove", "reset", "unregister")
+"""How the names of commands begin that cannot be undone."""
+_TYPO_RATIO: Final = 0.8
+"""Words that are more alike than this differ by a slip of the fingers. "clear" and "clean" are not."""
 _OPTIONS_FOR_ARGUMENTS: Final = {
     "--add-config": ("settings",),
     "--topic": ("topic", "topics", "name", "names"),
@@ -102,7 +108,9 @@ class Commands(TyperGroup):
             args = [args[0].removesuffix("s"), *args[1:]]  # `klamm brokers` is a list, `klamm broker` has the commands
         command = self.load(args[0])
         if command is not None:
-            return super().resolve_command(ctx, [args[0], *_as_arguments(command, args[1:])])
+            return super().resolve_command(
+                ctx, [args[0], *_as_arguments(command, _take_profile(ctx, command, args[1:]))]
+            )
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
             here = ctx.command_path[len(root.command_path) :].split()
@@ -110,6 +118,25 @@ class Commands(TyperGroup):
             hint = f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in found)}?" if found else ""
             ctx.fail(f"No such command {args[0]!r}.{hint}")
         return super().resolve_command(ctx, args)
+
+
+def _take_profile(ctx: Any, command: Any, args: list[str]) -> list[str]:
+    """Each command that has --bootstrap-servers takes --profile too. Notes it, and returns the other arguments."""
+    if not any(parameter.name == "bootstrap_servers" for parameter in command.params):
+        return args
+    words = iter(args)
+    rest: list[str] = []
+    for word in words:
+        if word == "--":
+            return [*rest, word, *words]
+        option, has_value, value = word.partition("=")
+        if option != "--profile":
+            rest.append(word)
+            continue
+        ctx.meta[PROFILE] = value if has_value else next(words, "")
+        if not ctx.meta[PROFILE] and not ctx.resilient_parsing:
+            ctx.fail("Option '--profile' requires a name. See `klamm profile list`.")
+    return rest
 
 
 def _as_arguments(command: Any, args: list[str]) -> list[str]:
@@ -139,6 +166,13 @@ def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
         return [inside[_SAME_WORDS[word]]]
     if word in _KAFKA_TOOLS:
         return [_KAFKA_TOOLS[word]]
-    if near := get_close_matches(word, inside, n=2):
-        return [inside[name] for name in near]
-    return [path for path in paths if path.split()[-1] == word][:3]
+    near = get_close_matches(word, inside, n=2)
+    if safe := [name for name in near if not name.startswith(_DELETING) or (name == near[0] and _is_typo(word, name))]:
+        return [inside[name] for name in safe]
+    # `klamm topics clean` is not meant to delete the whole cluster.
+    return [] if here and word.startswith(_DELETING) else [path for path in paths if path.split()[-1] == word][:3]
+
+
+def _is_typo(word: str, name: str) -> bool:
+    """A word with a further part, such as "delete-records" for "delete", means something else."""
+    return word.count("-") <= name.count("-") and SequenceMatcher(None, word, name).ratio() > _TYPO_RATIO

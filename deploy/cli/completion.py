@@ -30,13 +30,11 @@ def complete_transactional_id(context: typer.Context, incomplete: str) -> list[s
 
 
 def _names(context: typer.Context, incomplete: str, names: Callable[[Admin], Iterable[str]]) -> list[str]:
-    from ..terminal.output import connected_admin
+    from ..terminal.output import connected_admin, servers_of
 
     found: list[str] = []
     with suppress(Exception):  # whatever is wrong, a shell that completes a word is not the place to tell
-        servers = context.params.get("bootstrap_servers")
-        if servers is None and callable(context.obj):
-            servers = context.obj()
+        servers = servers_of(context, context.params.get("bootstrap_servers"))
         with connected_admin(servers) as admin:
             found = sorted(name for name in names(admin) if name.startswith(incomplete))
     return found

@@ -9,7 +9,18 @@ import typer
 from ...client.structs import QuorumInfo, QuorumNodeInfo
 from ...proto.errors import NodeNotReadyError
 from ..machine.layout import CONTROLLER
-from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, print_json, print_table, say
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    print_json,
+    print_table,
+    say,
+)
 from .arguments import parse_node
 from .folder import FOLDER, Folder, option_for
 from .nodes import Node, act_on_node, node_commands
@@ -104,15 +115,16 @@ def add_controller(node: Controller, bootstrap_servers: BootstrapServers = None)
 
 @commands.command("remove")
 @client_errors()
-def remove_controller(node: Controller, bootstrap_servers: BootstrapServers = None) -> None:
+def remove_controller(node: Controller, yes: Yes = False, bootstrap_servers: BootstrapServers = None) -> None:
     """Take away the vote of a controller, whether it runs or not.
 
     If it is the active one, another takes over first. This works on any cluster.
     """
     controller = parse_node(node, CONTROLLER)
     with connected_admin(bootstrap_servers) as admin:
+        confirm(f"Take away the vote of controller-{controller}", bootstrap_servers, yes=yes)
         admin.remove_controller(controller)
-    say(f"controller-{controller} has no vote any more. You can stop it.")
+    say(f"controller-{controller} has no vote any more in {cluster_at(bootstrap_servers)}. You can stop it.")
 
 
 def _role(quorum: QuorumInfo, node: QuorumNodeInfo) -> str:

@@ -19,7 +19,10 @@ from ...proto.errors import GroupIdNotFoundError
 from ..terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
+    cluster_at,
+    confirm,
     connected_admin,
     print_json,
     print_table,
@@ -191,6 +194,7 @@ def delete_offsets(
             help="A topic, or some of its partitions (orders:0,2). Can be repeated.",
         ),
     ],
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Delete the committed offsets of a group for topics.
@@ -200,21 +204,26 @@ def delete_offsets(
     scope = parse_scope(topic)
     with connected_admin(bootstrap_servers) as admin, suggesting([group], lambda: _names(admin)):
         chosen = [partition for partition in admin.list_consumer_group_offsets(group) if is_in_scope(partition, scope)]
+        what = f"the offsets of group {group} for {count_of(len(chosen), 'partition')}"
         if chosen:
+            confirm(f"Delete {what}", bootstrap_servers, yes=yes)
             admin.delete_consumer_group_offsets(group, chosen)
-    say(f"Deleted the offsets of group {group} for {count_of(len(chosen), 'partition')}.")
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 
 @commands.command("delete")
 @client_errors()
 def delete_groups(
     groups: Annotated[list[str], typer.Argument(autocompletion=complete_group)],
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Delete groups without members, and their offsets."""
+    what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
+        confirm(f"Delete {what} with all offsets", bootstrap_servers, yes=yes)
         admin.delete_consumer_groups(groups)
-    say(f"Deleted group{'s' if len(groups) > 1 else ''} {', '.join(groups)}.")
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 
 def parse_reset(given: dict[str, Any]) -> OffsetReset:

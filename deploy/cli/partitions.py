@@ -18,7 +18,19 @@ from ...client.operations.wording import count_of, id_list
 from ...proto.errors import ErrorCode, KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicPartition
 from ..machine.layout import BROKER
-from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, print_table, say
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    fail,
+    print_json,
+    print_table,
+    say,
+)
 from .arguments import parse_brokers, parse_node, parse_scope
 from .commands import command_group
 from .completion import complete_topic
@@ -214,6 +226,7 @@ def elect_leaders(
             "up the records that it lacks.",
         ),
     ] = None,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
@@ -228,6 +241,8 @@ def elect_leaders(
         chosen = None
         if scope is not None:
             chosen = [name_of(p) for p in select_partitions(all_partitions(admin), scope)]
+        if unclean:
+            confirm("Hold an unclean election, which may lose records,", bootstrap_servers, yes=yes)
         results = dict(sorted(admin.elect_leaders(chosen, unclean=unclean, leader=leader).items()))
         leaders = {name_of(p): p.leader for p in all_partitions(admin)}
     not_needed = [p for p, error in results.items() if _code(error) is ErrorCode.ELECTION_NOT_NEEDED]
@@ -243,7 +258,8 @@ def elect_leaders(
     else:
         if elected or failed:
             rows = [(*p, leaders.get(p), _message(failed.get(p)) or "elected") for p in results if p not in not_needed]
-            print_table(("topic", "partition", "leader", "result"), rows)
+            title = f"Unclean election on {cluster_at(bootstrap_servers)}" if unclean else None
+            print_table(("topic", "partition", "leader", "result"), rows, title=title)
         if not_needed:
             why = "have a leader" if unclean else "are led by their preferred replica"
             say(f"{count_of(len(not_needed), 'partition')} needed no election: they {why} already.")
@@ -261,6 +277,7 @@ def give_up_damaged(
     force: Annotated[
         bool, typer.Option("--force", help="Even if a replica that may have the records does not answer.")
     ] = False,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Give up records that are damaged on every replica.
@@ -269,9 +286,11 @@ def give_up_damaged(
     cannot be undone.
     """
     with connected_admin(bootstrap_servers) as admin:
+        confirm(f"Give up the damaged records of {topic}-{partition}", bootstrap_servers, yes=yes)
         ranges = admin.give_up_damaged((topic, partition), force=force)
     for first_offset, end_offset in ranges:
-        say(f"Gave up offsets {first_offset} to {end_offset - 1} of {topic}-{partition}.")
+        what = f"offsets {first_offset} to {end_offset - 1} of {topic}-{partition}"
+        say(f"Gave up {what} on {cluster_at(bootstrap_servers)}.")
     if not ranges:
         say(f"No offsets were given up: {topic}-{partition} had no damage, or another replica's copy was taken for it.")
 

@@ -14,9 +14,13 @@ from ...client.structs import SetAsideInfo
 from ..terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
+    cluster_at,
+    confirm,
     connected_admin,
     fail,
+    is_interactive,
     print_json,
     print_table,
     reachable_servers,
@@ -104,7 +108,7 @@ def export(
 @client_errors()
 def drop(
     names: Annotated[list[str], typer.Argument(help=_NAME_HELP)],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")] = False,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Delete records that were set aside. They may be the last copy."""
@@ -112,13 +116,14 @@ def drop(
         entries = admin.list_set_aside()
         meant = list(dict.fromkeys(find_set_aside(entries, name) for name in names))
         if not yes:
-            if not sys.stdin.isatty():
-                fail("this deletes records for good; confirm with --yes")
+            if not is_interactive():
+                fail(f"this deletes records for good on {cluster_at(bootstrap_servers)}; confirm with --yes")
             _print(meant)
-            typer.confirm("Delete these records for good?", abort=True, err=True)
+        confirm("Delete these records for good", bootstrap_servers, yes=yes)
         for entry in meant:
             admin.drop_set_aside(entry)
-            say(f"Dropped {name_of(entry)}: {size_text(entry.size_bytes)} of {entry.topic}-{entry.partition}.")
+            what = f"{size_text(entry.size_bytes)} of {entry.topic}-{entry.partition}"
+            say(f"Dropped {name_of(entry)} on {cluster_at(bootstrap_servers)}: {what}.")
 
 
 def _print(entries: list[SetAsideInfo]) -> None:

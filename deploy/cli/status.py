@@ -13,11 +13,13 @@ import typer
 from ...client.operations.status.cluster_status import ClusterStatus, wait_until_healthy
 from ..machine.errors import DeployError
 from ..machine.standing_cluster import StandingCluster, exists, no_cluster
-from ..terminal.output import Json, Servers, client_errors, reachable_servers, say
+from ..terminal.output import PROFILE, Json, Servers, client_errors, reachable_servers, say
+from .chosen_cluster import remote_servers
 from .folder import FOLDER, Folder
 
 
 def status(
+    context: typer.Context,
     bootstrap_servers: Servers = None,
     wait: Annotated[bool, typer.Option("--wait", help="Wait until all is well.")] = False,
     timeout: Annotated[
@@ -27,7 +29,8 @@ def status(
     as_json: Json = False,
 ) -> None:
     """Show the state of controllers, brokers and topics. The exit code is 0 if all is well, and otherwise 1."""
-    ask = _remote(bootstrap_servers) if bootstrap_servers is not None and folder == FOLDER else _local(folder)
+    servers = remote_servers(bootstrap_servers, context.meta.get(PROFILE)) if folder == FOLDER else None
+    ask = _local(folder) if servers is None else _remote(servers)
     with client_errors():
         found = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
         _show(found, as_json)

@@ -28,7 +28,10 @@ from ...proto.errors import KafkaError, TopicAlreadyExistsError
 from ..terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
+    cluster_at,
+    confirm,
     connected_admin,
     parse_pairs,
     print_json,
@@ -226,12 +229,15 @@ def alter_topic(
 @client_errors()
 def delete_topics(
     names: Annotated[list[str], typer.Argument(autocompletion=complete_topic)],
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Delete topics and all their records."""
+    what = f"topic{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
+        confirm(f"Delete {what} with all records", bootstrap_servers, yes=yes)
         admin.delete_topics(names)
-    say(f"Deleted topic{'s' if len(names) > 1 else ''} {', '.join(names)}.")
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 
 def _with_problems(topic: TopicInfo, under_replicated: bool, unavailable: bool) -> TopicInfo:

@@ -11,7 +11,19 @@ import typer
 
 from ...client.operations.wording import did_you_mean
 from ...client.security import FILE_VARIABLE, settings_in_file
-from ..terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, print_table
+from ..terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    fail,
+    print_json,
+    print_table,
+    say,
+)
 from .commands import command_group
 
 commands = command_group()
@@ -80,7 +92,9 @@ def set_password(
 
 @commands.command("delete")
 @client_errors()
-def delete_user(name: str, mechanism: Mechanism = None, bootstrap_servers: BootstrapServers = None) -> None:
+def delete_user(
+    name: str, mechanism: Mechanism = None, yes: Yes = False, bootstrap_servers: BootstrapServers = None
+) -> None:
     """Delete a user, or with --mechanism only one way to log in.
 
     Its ACLs stay: remove them with `klamm acls remove`.
@@ -90,8 +104,10 @@ def delete_user(name: str, mechanism: Mechanism = None, bootstrap_servers: Boots
         mechanisms = [each.mechanism for each in known if each.user == name]
         if not mechanisms:
             fail(f"user {name!r} does not exist{did_you_mean(name, {each.user for each in known})}")
+        what = f"user {name}" if mechanism is None else f"the {mechanism.upper()} login of user {name}"
+        confirm(f"Delete {what}", bootstrap_servers, yes=yes)
         admin.delete_password(name, mechanism.upper() if mechanism else None)
-    print(f"Deleted {name}." if mechanism is None else f"User {name} can no longer log in with {mechanism.upper()}.")
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 
 def read_password(name: str, file: Path | None) -> str:

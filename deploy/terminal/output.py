@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from textwrap import wrap
-from typing import TYPE_CHECKING, Annotated, Any, TextIO
+from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
 
 import typer
 
@@ -29,38 +29,42 @@ if TYPE_CHECKING:
     from ...client.admin import Admin
 
 
-def _or_default(context: typer.Context, servers: str | None) -> str | None:
-    """Returns the given servers, or those of context.obj, a function that the caller of the app can set."""
-    if servers is None and callable(context.obj):
-        servers = context.obj()
-    return servers
+SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
+PROFILE: Final = "profile"
+"""The key of the option --profile in `context.meta`."""
 
 
-def _servers_option(help_text: str, callback: Callable[..., str | None] | None = None) -> Any:
+def servers_of(context: typer.Context, servers: str | None) -> str | None:
+    """Returns the servers that a command should use. The caller of the app can set context.obj to a function that
+    chooses them, and takes the values of --bootstrap-servers and --profile.
+    """
+    if not callable(context.obj):
+        return servers or os.environ.get(SERVERS_VARIABLE) or None
+    chosen: str | None = context.obj(servers, context.meta.get(PROFILE))
+    return chosen
+
+
+def _chosen(context: typer.Context, servers: str | None) -> str | None:
+    return servers if context.resilient_parsing else servers_of(context, servers)
+
+
+def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
     """Returns the option of all commands that connect to a cluster. Kafka's tools know it without the last letter."""
     return typer.Option(
         "--bootstrap-servers",
         "--bootstrap-server",
-        envvar="KLAMM_BOOTSTRAP_SERVERS",
         metavar="HOST:PORT,...",
         callback=callback,
-        help=help_text,
+        help="The gRPC addresses of some brokers. Or use --profile NAME. Default: the cluster in .klamm, in "
+        f"{SERVERS_VARIABLE} or of the current profile.",
     )
 
 
-BootstrapServers = Annotated[
-    str | None,
-    _servers_option(
-        "The gRPC addresses of some brokers. Default: the cluster in .klamm if there is one, otherwise ports 9192 to "
-        "9194 of this machine.",
-        _or_default,
-    ),
-]
-Servers = Annotated[
-    str | None, _servers_option("The gRPC addresses of some brokers. Default: the cluster in this folder.")
-]
+BootstrapServers = Annotated[str | None, _servers_option(_chosen)]
+Servers = Annotated[str | None, _servers_option()]
 """The same option for commands that can also work without a connection."""
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask on a terminal.")]
 
 _REQUEST_TIMEOUT_MS = 10_000
 _WHICH_PORT = "Name the gRPC port of a broker, which is 9192 unless it was changed, or its port for Kafka clients."
@@ -105,6 +109,31 @@ def fail(message: str, *, code: int = 1) -> None:
     """Prints the message on standard error and ends the command. :raises typer.Exit: always"""
     say(f"klamm: {message}", sys.stderr)
     raise typer.Exit(code)
+
+
+def cluster_at(bootstrap_servers: str | None) -> str:
+    """Names a cluster in a sentence. Whatever deletes does that, in its question and in its result."""
+    from ...client.config import DEFAULT_BOOTSTRAP_SERVERS
+
+    return f"the cluster at {bootstrap_servers or DEFAULT_BOOTSTRAP_SERVERS}"
+
+
+def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: Iterable[object] = ()) -> None:
+    """On a terminal, asks whether to do what cannot be undone, unless `yes`. Scripts are not asked.
+
+    :param action: such as "Delete topic orders"
+    :param details: lines to show before the question
+    :raises typer.Abort: the answer is no
+    """
+    if not yes and is_interactive():
+        for line in details:
+            say(str(line), sys.stderr)
+        typer.confirm(f"{action} on {cluster_at(bootstrap_servers)}?", abort=True, err=True)
+
+
+def is_interactive() -> bool:
+    """True if somebody can answer a question."""
+    return sys.stdin is not None and sys.stdin.isatty()
 
 
 def say(text: str, stream: TextIO | None = None) -> None:

@@ -19,6 +19,7 @@ import pytest
 from klamm.deploy.cli.app import main
 
 KLAMM = Path(sys.executable).parent / "klamm"
+TESTS = Path(__file__).resolve().parents[1]
 STARTING = {"up", "start"}
 _seen: set[str] = set()
 
@@ -34,6 +35,8 @@ def run_klamm(
 
     With `is_known`, it does not get its own process the first time either.
     """
+    if folder is None and Path.cwd() == TESTS.parent:
+        folder = TESTS  # the repository may have the cluster of `make cluster-up`
     variables = {"COLUMNS": "200", **(environment or {})}
     words = " ".join(word for word in arguments[:2] if not word.startswith("-"))
     if not (is_known or words in _seen) or STARTING & set(arguments):

@@ -26,7 +26,8 @@ BLOCKS = re.findall(r"```(?:shell|text)\n(.*?)```", PAGE, re.DOTALL)
 def output_of(commands: str, cluster: LocalCluster) -> str:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     env = {**os.environ, "PATH": path, "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
-    done = subprocess.run(["bash", "-ec", commands], capture_output=True, text=True, timeout=60, check=False, env=env)
+    command, folder = ["bash", "-ec", commands], cluster.data_folder  # the repository may have a cluster of its own
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=env, cwd=folder)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

@@ -252,10 +252,8 @@ def test_client_commands_find_the_cluster_of_this_folder(
     klamm("topics", "list")
     klamm("groups", "list")
     klamm("topics", "list", "--bootstrap-servers", "there:1")
-    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", "elsewhere:1")
-    klamm("topics", "list")
     here = "127.0.0.1:19192,127.0.0.1:19193"
-    assert asked == [None, here, here, "there:1", "elsewhere:1"]
+    assert asked == [None, here, here, "there:1"]
 
 
 def test_client_commands_do_not_guess_where_the_cluster_of_this_folder_is(

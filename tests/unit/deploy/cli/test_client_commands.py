@@ -11,6 +11,7 @@ import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client.network.loop_thread import loop_thread
 from klamm.deploy.cli.app import app
+from klamm.deploy.terminal import output
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
@@ -89,7 +90,8 @@ def test_offsets_of_a_topic_and_of_a_group(cluster: FakeCluster) -> None:
     assert [(each["partition"], each["log_end_offset"]) for each in shown] == [(0, 0), (1, 2)]
     assert klamm("consume", "orders", "-g", "readers", "-b", "-n", "2", cluster=cluster).exit_code == 0
     deleted = klamm("groups", "delete-offsets", "readers", "--topic", "orders:1", cluster=cluster)
-    assert deleted.stdout == "Deleted the offsets of group readers for 1 partition.\n", deleted.stderr
+    where = f"the cluster at {cluster.bootstrap_servers}"
+    assert deleted.stdout == f"Deleted the offsets of group readers for 1 partition on {where}.\n", deleted.stderr
 
 
 def test_headers_may_repeat_and_separators_be_anything(cluster: FakeCluster) -> None:
@@ -181,6 +183,8 @@ def test_names_are_completed(cluster: FakeCluster, monkeypatch: pytest.MonkeyPat
         ("topics ls", "topics list"),
         ("topics discribe", "topics describe"),
         ("describe", "topics describe` or `klamm groups describe` or `klamm transactions describe"),
+        ("topics deleet", "topics delete"),
+        ("groups delete-offset", "groups delete-offsets"),
         ("kafka-console-consumer.sh", "consume"),
         ("reassign-partitions", "partitions reassign"),
     ],
@@ -189,6 +193,29 @@ def test_an_unknown_command_names_the_known_one(typed: str, meant: str) -> None:
     refused = klamm(*typed.split())
     assert refused.exit_code == 2
     assert f"Did you mean `klamm {meant}`?" in " ".join(refused.stderr.split())
+
+
+@pytest.mark.parametrize(
+    "typed", ["topics delete-records", "topics deleterecords", "topics clean", "topics drop", "clear"]
+)
+def test_no_hint_names_a_command_that_deletes_more(typed: str) -> None:
+    refused = klamm(*typed.split())
+    hint = " ".join(refused.stderr.split()).partition("Did you mean")[2]
+    assert refused.exit_code == 2 and not any(word in hint for word in ("delete", "clean", "drop"))
+
+
+def test_a_deletion_asks_on_a_terminal_and_names_the_cluster(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(output, "is_interactive", lambda: True)
+    where = f"on the cluster at {cluster.bootstrap_servers}"
+    refused = klamm("topics", "delete", "orders", cluster=cluster, stdin=b"n\n")
+    assert refused.exit_code == 1 and f"Delete topic orders with all records {where}?" in refused.stderr
+    assert "orders" in klamm("topics", "list", cluster=cluster).stdout
+    assert klamm("topics", "delete", "orders", cluster=cluster, stdin=b"y\n").exit_code == 0
+    klamm("topics", "create", "orders", cluster=cluster)
+    unasked = klamm("topics", "delete", "orders", "--yes", cluster=cluster)
+    assert (unasked.stdout, unasked.stderr) == (f"Deleted topic orders {where}.\n", "")
 
 
 def test_no_cluster() -> None:

@@ -17,6 +17,7 @@ from klamm.client.admin import set_aside as admin_module
 from klamm.client.admin.set_aside import AsyncSetAsideAdmin
 from klamm.client.operations.set_aside import copy_to_topic, name_of
 from klamm.deploy.cli import set_aside as command_module
+from klamm.deploy.terminal import output
 from klamm.proto.errors import KafkaError
 from unit.broker.log.folder.test_set_aside import BATCH_BYTES, Folder
 from unit.deploy.cli.test_client_commands import klamm
@@ -87,7 +88,8 @@ def test_list_export_and_drop(folder: Folder, monkeypatch: pytest.MonkeyPatch) -
 
     refused = klamm("set-aside", "drop", name)
     assert (refused.exit_code, "--yes" in refused.output) == (1, True)
-    monkeypatch.setattr(command_module, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
+    for module in (command_module, output):
+        monkeypatch.setattr(module, "is_interactive", lambda: True)
     assert klamm("set-aside", "drop", name, stdin=b"n\n").exit_code == 1
     assert folder.entries() == [entry]
     assert klamm("set-aside", "drop", name, stdin=b"y\n").exit_code == 0
