@@ -22,6 +22,8 @@ BATCHES_MIN: Final = 3
 """A message with fewer bytes, or fewer batches of each partition, makes none wait."""
 ROUND_TRIPS_MAX: Final = 3
 WAIT_MS_MAX: Final = 20
+PAUSE_MS_MAX: Final = 200
+"""After a longer pause, the load has ended."""
 
 
 class Gathering:
@@ -59,5 +61,5 @@ class Gathering:
         if not 0 < arrived < self._awaited:
             return 0
         if self._due_ms is None:
-            self._due_ms = now_ms + self._wait_ms
+            self._due_ms = now_ms + (self._wait_ms if now_ms - self._sent_ms < PAUSE_MS_MAX else 0)
         return max(0, self._due_ms - now_ms)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.replication.streams.gathering import WAIT_MS_MAX
+from klamm.broker.replication.streams.gathering import PAUSE_MS_MAX, WAIT_MS_MAX
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import batches
 from klamm.proto.records.transaction_marker import TransactionMarker
@@ -78,6 +78,13 @@ def test_a_producer_with_one_request_in_flight_does_not_wait_for_its_other_parti
         for number in range(count):
             leader.append(number, LARGE)
         assert sum(bool(data.records) for data in leader.responses()) == count
+
+
+def test_a_batch_after_the_load_has_ended_does_not_wait() -> None:
+    leader = Loaded()
+    leader.host.clock.now_ms += PAUSE_MS_MAX
+    leader.produce(1)
+    assert leader.sent() == 1
 
 
 def test_another_partition_does_not_wait() -> None:
