@@ -49,7 +49,7 @@ LINES: Final = (
     Line("5", "1 in flight", "one 100 B record at a time, one broker"),
     Line("12", "produce beside confluent-kafka at Apache Kafka", "Klamm's producer against confluent-kafka"),
     Line("12", "consume beside confluent-kafka at Apache Kafka", "Klamm's consumer against confluent-kafka"),
-    Line("7", "10 s after 1 GB, shared pages once", "memory after 1 GB of traffic"),
+    Line("7", "10 s after 1 GB, shared pages once", "memory after 1 GB, shared pages once"),
     Line("6", "start to first acked record", "start a new cluster"),
     Line("10", "restart", "restart with 5,000 partitions"),
     Line("8", "kill to next acked record", "failover after kill -9 of a leader"),
