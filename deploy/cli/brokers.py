@@ -19,6 +19,7 @@ from ..terminal.output import (
     Json,
     Yes,
     client_errors,
+    cluster_at,
     confirm,
     connected_admin,
     fail,
@@ -205,7 +206,7 @@ def unregister_broker(broker: Broker, yes: Yes = False, bootstrap_servers: Boots
     number = parse_node(broker, BROKER, "BROKER")
     with connected_admin(bootstrap_servers) as admin:
         confirm(f"Unregister broker-{number}", bootstrap_servers, yes=yes)
-        _unregister(admin, number)
+        _unregister(admin, number, bootstrap_servers)
 
 
 def _replace(bootstrap_servers: str | None, old: int, new: int | None, bytes_per_second: int | None) -> None:
@@ -222,10 +223,11 @@ def _replace(bootstrap_servers: str | None, old: int, new: int | None, bytes_per
         else:
             say(f"broker-{old} has no partitions.")
         if find_broker(admin.describe_cluster().brokers, old).fenced:
-            _unregister(admin, old)
+            _unregister(admin, old, bootstrap_servers)
         else:
             say(f"broker-{old} is still running. After you have stopped it, run: klamm broker unregister {old}")
 
 
-def _unregister(admin: Admin, broker: int) -> None:
-    unregister_with_workers(admin, broker, lambda each: say(f"Unregistered broker-{each}."))
+def _unregister(admin: Admin, broker: int, bootstrap_servers: str | None) -> None:
+    where = cluster_at(bootstrap_servers)
+    unregister_with_workers(admin, broker, lambda each: say(f"Unregistered broker-{each} from {where}."))

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from itertools import combinations
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from ...client.security import FILE_VARIABLE
 from ..machine.errors import DeployError
@@ -18,8 +18,6 @@ from ..machine.standing_cluster import StandingCluster, exists
 from ..terminal.output import SERVERS_VARIABLE
 from .folder import FOLDER, bootstrap_servers_here
 from .profile_files import LOCAL, Profile, current_profile, load_profile
-
-PROFILE_VARIABLE: Final = "KLAMM_PROFILE"
 
 
 class _Source(NamedTuple):
@@ -46,15 +44,17 @@ def remote_servers(servers: str | None, profile: str | None) -> str | None:
         return _use(load_profile(str(profile)), servers)
     if servers is not None:
         return servers  # without the login of the current profile, which is for another address
-    name = profile or os.environ.get(PROFILE_VARIABLE) or current_profile()
+    name = profile or current_profile()
     variable = os.environ.get(SERVERS_VARIABLE) or None
     if name == LOCAL and exists(FOLDER):
-        if variable is not None and not _are_one(_of_variable(variable), _of_folder()):
-            os.environ.pop(FILE_VARIABLE, None)  # that login is for the variable's cluster
+        os.environ.pop(FILE_VARIABLE, None)  # like any profile, it has a login of its own
         return None
-    if profile == LOCAL:
-        raise DeployError(f"there is no cluster in {FOLDER}; start one with `klamm up`")
-    current = None if name is None or name == LOCAL else load_profile(name)
+    if name == LOCAL:
+        raise DeployError(
+            f"the profile is {LOCAL}, but there is no cluster in {FOLDER}; start one with `klamm up`, or name another "
+            "one with --profile or --bootstrap-servers"
+        )
+    current = None if name is None else load_profile(name)
     sources = [] if variable is None else [_of_variable(variable)]
     if current is not None:
         sources.append(_Source(f"the profile {current.name}", current.bootstrap_servers, f"--profile {current.name}"))

@@ -94,7 +94,10 @@ class Commands(TyperGroup):
         return command
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Accepts `--create` for the command `create`, as Kafka's tools have it."""
+        """Accepts `--create` for the command `create`, as Kafka's tools have it, and --profile before the command."""
+        if args and args[0].partition("=")[0] == "--profile" and "--" not in args:
+            count = 1 if "=" in args[0] else 2
+            args = [*args[count:], *args[:count]]
         if ctx.parent is not None and args and args[0] not in self.commands:
             for position, word in enumerate(args):
                 if word.startswith("--") and word[2:] in self.commands:

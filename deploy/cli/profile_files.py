@@ -16,6 +16,7 @@ from ..machine.errors import DeployError
 from ..machine.security_files import write_private
 
 FOLDER_VARIABLE: Final = "KLAMM_PROFILE_FOLDER"
+PROFILE_VARIABLE: Final = "KLAMM_PROFILE"
 LOCAL: Final = "local"
 """The name that stands for the cluster in the current folder. It has no file."""
 
@@ -48,7 +49,7 @@ def load_profile(name: str) -> Profile:
     """:raises DeployError: there is none with this name, or its file has no address"""
     path = _path(name)
     if not path.is_file():
-        hint = did_you_mean(name, {*profile_names(), LOCAL})
+        hint = did_you_mean(name, {*profile_names(), LOCAL} - {name})
         raise DeployError(f"profile {name!r} does not exist{hint or '; see `klamm profile list`'}")
     for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
         key, _, value = line.partition("=")
@@ -76,13 +77,17 @@ def delete_profile(name: str) -> None:
     """Also if its file is damaged. :raises DeployError: there is none with this name"""
     if not _path(name).is_file():
         load_profile(name)
-    if current_profile() == name:
+    if _stored_profile() == name:
         set_current_profile(None)
     _path(name).unlink()
 
 
 def current_profile() -> str | None:
-    """The name that `klamm profile use` was given."""
+    """The name in KLAMM_PROFILE, or else the one that `klamm profile use` was given."""
+    return os.environ.get(PROFILE_VARIABLE) or _stored_profile()
+
+
+def _stored_profile() -> str | None:
     path = profile_folder() / _CURRENT
     # Unlike `Path.is_file`, this is false for a home folder that may not be read, as a service's may be.
     return path.read_text(encoding="utf-8", errors="replace").strip() or None if os.path.isfile(path) else None

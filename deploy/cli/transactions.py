@@ -17,7 +17,10 @@ from ...proto.identifiers import TopicPartition
 from ..terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
+    cluster_at,
+    confirm,
     connected_admin,
     print_json,
     print_table,
@@ -162,6 +165,7 @@ def abort_transaction(
         int | None, typer.Option("--partition", "-p", min=0, help="The partition in which it hangs.")
     ] = None,
     producer_id: Annotated[int | None, typer.Option("--producer-id", min=0, help="The id of its producer.")] = None,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Abort open transactions.
@@ -171,10 +175,12 @@ def abort_transaction(
     if transactional_ids:
         if (topic, partition, producer_id) != (None, None, None):
             raise typer.BadParameter("use either transactional ids, or --topic, --partition and --producer-id")
+        confirm(f"Abort the transactions of {', '.join(transactional_ids)}", bootstrap_servers, yes=yes)
         _abort_by_id(bootstrap_servers, transactional_ids)
     elif topic is None or partition is None or producer_id is None:
         raise typer.BadParameter("name a transactional id, or use --topic, --partition and --producer-id together")
     else:
+        confirm(f"Abort the transaction of producer {producer_id}", bootstrap_servers, yes=yes)
         _abort_hanging(bootstrap_servers, topic, partition, producer_id)
 
 
@@ -184,7 +190,8 @@ def _abort_by_id(bootstrap_servers: str | None, transactional_ids: list[str]) ->
         admin.describe_transactions(transactional_ids)  # the next step would create a missing one
         admin.fence_producers(transactional_ids)
     for name in transactional_ids:
-        say(f"Transactional id {name} has no open transaction any more. Its producer was stopped.")
+        where = cluster_at(bootstrap_servers)
+        say(f"Transactional id {name} has no open transaction any more on {where}. Its producer was stopped.")
 
 
 def _abort_hanging(bootstrap_servers: str | None, topic: str, partition: int, producer_id: int) -> None:
@@ -208,7 +215,7 @@ def _abort_hanging(bootstrap_servers: str | None, topic: str, partition: int, pr
                 "can abort it"
             )
         admin.abort_transaction(entry.abort_spec)
-    say(f"Aborted the transaction of producer {producer_id} in {where}.")
+    say(f"Aborted the transaction of producer {producer_id} in {where} on {cluster_at(bootstrap_servers)}.")
 
 
 def _ends(owner: TransactionDescription) -> bool:

@@ -48,7 +48,7 @@ def test_a_lost_broker_is_seen_and_another_takes_its_place(cluster: LocalCluster
         cluster.wait_until(lambda: any(broker.fenced for broker in admin.describe_cluster().brokers))
     replaced = run("broker replace 3 4 --throttle 50MB", cluster)
     assert "from broker-3 to broker-4." in replaced
-    assert "Unregistered broker-3." in replaced
+    assert "Unregistered broker-3 from" in replaced
     assert "broker-3" not in run("status --wait", cluster)
     description = cluster.partition("orders")
     assert description is not None

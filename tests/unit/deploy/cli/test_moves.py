@@ -87,7 +87,7 @@ def test_a_cancelled_move_ends_the_command(cluster: MovingAdmin) -> None:
 @pytest.mark.parametrize(("command", "on_second"), [("drain 1", 3), ("replace 1 2", 6)])
 def test_a_lost_broker_is_replaced_with_a_throttle(cluster: MovingAdmin, command: str, on_second: int) -> None:
     cluster.down = {1}
-    assert run(f"broker {command} --throttle 50MB").stdout.endswith("Unregistered broker-1.\n")
+    assert run(f"broker {command} --throttle 50MB").stdout.splitlines()[-1].startswith("Unregistered broker-1 from the")
     assert (cluster.on(1), cluster.on(2)) == (0, on_second)
     assert cluster.rates_seen == {"50000000"}
     assert cluster.unregistered == [1]

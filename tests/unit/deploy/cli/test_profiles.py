@@ -73,12 +73,14 @@ def test_the_command_line_decides(connections: list[Connection]) -> None:
     Path("login").write_text("security.protocol=SSL", encoding="utf-8")
     others = {VARIABLE: "other:1", FILE_VARIABLE: "login"}
     klamm("topics list --profile local", **others)
-    klamm("topics list", KLAMM_PROFILE="local", **others)
+    klamm("topics list", KLAMM_PROFILE="local", **{FILE_VARIABLE: "login"})
     klamm("topics --list --profile=production", **others)
+    klamm("--profile production topics list", **others)
     klamm("topics list --bootstrap-servers there:1")
     assert [(servers, login.get("sasl_plain_username", login)) for servers, login in connections] == [
         (HERE, {}),
         (HERE, {}),
+        (PRODUCTION, "ann"),
         (PRODUCTION, "ann"),
         ("there:1", {}),  # a password goes only to its own cluster
     ]
@@ -88,6 +90,11 @@ def test_the_command_line_decides(connections: list[Connection]) -> None:
 def test_sources_that_name_the_same_cluster_are_no_conflict(connections: list[Connection]) -> None:
     klamm("topics list", **{VARIABLE: "localhost:19192"})
     assert connections == [("localhost:19192", {})]
+
+
+def test_the_local_profile_never_stands_for_another_cluster(connections: list[Connection]) -> None:
+    code, said = klamm("topics delete orders", KLAMM_PROFILE="local", **{VARIABLE: PRODUCTION})
+    assert (code, connections) == (1, []) and "klamm up" in said
 
 
 def test_the_current_profile_is_one_source_like_the_others(connections: list[Connection]) -> None:
