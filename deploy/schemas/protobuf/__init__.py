@@ -21,8 +21,8 @@ from .records import IndexedCodec
 def check(schema: Schema) -> Forms:
     """A descriptor is stored as source text too, and that text must compile: the compiler checks more than a pool."""
     loaded = load(schema)
-    if loaded.lacks_options:  # printing would lose them
-        return Forms(schema.text, schema.text)
+    if loaded.is_repaired:  # printing would change its options or imports
+        return Forms(schema.text, schema.text, loaded.hazard)
     try:
         stored = print_file(loaded)
     except InvalidSchemaError:
@@ -33,6 +33,8 @@ def check(schema: Schema) -> Forms:
         compiled = load(replace(schema, text=stored))
     except InvalidSchemaError as error:
         raise InvalidSchemaError(f"printed as source text, the schema is not valid: {error}") from None
+    if compiled.hazard:
+        return Forms(stored, stored, compiled.hazard)
     return Forms(stored, print_file(compiled, normalize=True))
 
 

@@ -11,7 +11,7 @@ import os
 import re
 import tempfile
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -33,12 +33,14 @@ class Compiled(NamedTuple):
 
     file: FileDescriptorProto
     text: str | None = None
-    lacks_options: bool = False
-    """The source has custom options that nothing defines, which a descriptor cannot hold."""
+    is_repaired: bool = False
+    """The source compiled only without its undefined custom options, or with other imports."""
+    hazard: str = ""
+    """What is wrong with its imports."""
 
 
-def compile_source(text: str, imports: Mapping[str, FileDescriptorProto]) -> Compiled:
-    """`imports` has all that it needs.
+def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added: Sequence[str] = ()) -> Compiled:
+    """`imports` has all that it needs. The file imports those in `added` too, although the text does not say so.
 
     :raises InvalidSchemaError: with the compiler's errors
     """
@@ -48,7 +50,7 @@ def compile_source(text: str, imports: Mapping[str, FileDescriptorProto]) -> Com
     for name, file in zip(imports, known.file, strict=True):
         file.name = aliases[name]
         _rename_imports(file, aliases)
-    text = source.for_compiler(text, aliases)
+    text = source.for_compiler(text, aliases) + "".join(f'\nimport "{aliases[name]}";' for name in added)
     with tempfile.TemporaryDirectory(prefix="klamm-protoc-") as temporary:
         folder = Path(temporary)
         (folder / "imports").write_bytes(known.SerializeToString())

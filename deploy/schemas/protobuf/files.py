@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 import functools
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any, Final
 
 from google.protobuf import descriptor_pool
@@ -20,6 +21,7 @@ from .descriptors import Field, default_json_name, fields_of, import_lists, mess
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\r\n]*={0,2}")
 _OWN_NAME: Final = "(the schema)"
+_NAMES_SHOWN_MAX: Final = 5
 
 
 @dataclass(frozen=True)
@@ -32,8 +34,10 @@ class LoadedFile:
     imports: Mapping[str, FileDescriptorProto]
     source: str | None
     """The text that the file's source information refers to. None if it came as a descriptor."""
-    lacks_options: bool
-    """The source has custom options that nothing defines. They are neither in `file` nor in `source`."""
+    is_repaired: bool
+    """`file` differs from the given text: it lacks custom options that nothing defines, or has other imports."""
+    hazard: str
+    """What is wrong with the imports of the given text."""
 
 
 @functools.lru_cache(maxsize=16)
@@ -44,12 +48,12 @@ def load(schema: Schema, *, for_records: bool = False) -> LoadedFile:
     """
     loader = _Loader(dict(schema.imports), for_records)
     try:
-        file, text, lacks_options = loader.add(_OWN_NAME, schema.text)
+        file, text, is_repaired, hazard = loader.add(_OWN_NAME, schema.text)
     except RecursionError:
         raise InvalidSchemaError("the imports are nested too deeply") from None
     except UnicodeError:
         raise InvalidSchemaError("the schema is not valid UTF-8") from None
-    return LoadedFile(file, loader.pool, loader.files, text, lacks_options)
+    return LoadedFile(file, loader.pool, loader.files, text, is_repaired, hazard)
 
 
 class _Loader:
@@ -79,7 +83,7 @@ class _Loader:
 
     def add(self, name: str, content: str | FileDescriptorProto) -> Compiled:
         if isinstance(content, str) and not _BASE64.fullmatch(content.strip()):
-            compiled = self._compile(content)
+            compiled = self._compile(name, content)
         else:
             compiled = Compiled(_parse_descriptor(content) if isinstance(content, str) else content)
         file = compiled.file
@@ -97,11 +101,45 @@ class _Loader:
         _complete(file, self.pool)
         return compiled
 
-    def _compile(self, text: str) -> Compiled:
-        for name, strings in source.import_statements(text):
-            if not self.require(name):
-                raise InvalidSchemaError(f"{source.position(text, strings[0][0])}: {self._missing(name)}")
-        return compile_source(text, self.files)
+    def _compile(self, name: str, text: str) -> Compiled:
+        """Like Confluent's registry, it ignores imports that nothing provides, and finds types in any reference."""
+        named = {each.name: each.strings[0][0] for each in source.import_statements(text)}
+        missing = [each for each in named if not self.require(each)]
+        if not_installed := built_in.NAMES.intersection(missing):
+            raise InvalidSchemaError(self._missing(min(not_installed)))
+        faults = [
+            f"{source.position(text, named[each])}: {self._missing(each)}." for each in missing[:_NAMES_SHOWN_MAX]
+        ]
+        try:
+            compiled, added = self._compile_with_references(name, text, named, missing)
+        except InvalidSchemaError as error:
+            raise InvalidSchemaError(" ".join([*faults, str(error)])) from None
+        if added:
+            shown = ", ".join(each[:200] for each in added[:_NAMES_SHOWN_MAX])
+            faults.append(f"it uses a reference that it does not import; import it by its name ({shown}).")
+        if not faults:
+            return compiled
+        _forget_imports(compiled.file, missing)
+        return compiled._replace(is_repaired=True, hazard=f"protoc refuses this schema: {' Also, '.join(faults)}")
+
+    def _compile_with_references(
+        self, name: str, text: str, named: Collection[str], missing: list[str]
+    ) -> tuple[Compiled, list[str]]:
+        """Also returns the references that the text does not import, if it needs any of them."""
+        empty = {each: FileDescriptorProto() for each in missing}
+        try:
+            return compile_source(text, self.files | empty), []
+        except InvalidSchemaError as error:
+            # A file comes after those that it needs, so its references are among the earlier ones.
+            added = [each for each in takewhile(name.__ne__, self._given) if each not in named]
+            if not added:
+                raise
+            try:
+                for each in added:
+                    self.require(each)
+            except InvalidSchemaError:
+                raise error from None
+        return compile_source(text, self.files | empty, added), added
 
     def _missing(self, name: str) -> str:
         advice = "pip install 'klamm[registry]'" if name in built_in.NAMES else "add a reference to it"

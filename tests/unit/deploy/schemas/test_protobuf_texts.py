@@ -272,11 +272,11 @@ def test_the_name_of_an_import_is_only_a_name(name: str) -> None:
 
 
 def test_a_file_on_the_disk_is_not_imported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "b.proto").write_text(P3)
+    (tmp_path / "b.proto").write_text(P3 + "message B {}")
     monkeypatch.chdir(tmp_path)
     for name in ("b.proto", tmp_path / "b.proto", "google/protobuf/../../os.proto"):
         with pytest.raises(InvalidSchemaError, match="is missing"):
-            check(schema(P3 + f'import "{name}";'))
+            check(schema(P3 + f'import "{name}"; message A {{ B b = 1; }}'))
 
 
 FIELD = "field { name: 'a' number: 1 type: TYPE_INT32 }"
