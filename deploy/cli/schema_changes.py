@@ -174,7 +174,7 @@ def diff(
         print(printable("\n".join(shown)))
         lenient = subjects.get_config(client, subject).get("compatibilityPolicy") == "LENIENT"
         for level, meaning in _READERS.items():
-            verdict = subjects.compare(sandbox, new, [old], level, lenient=lenient)
+            verdict = subjects.compare(sandbox, new, [old], level, lenient=lenient, validate=False)
             say(f"{level} ({meaning}): {'no' if verdict.problems else 'yes'}")
             _print_findings(verdict, "  ")
 

@@ -27,7 +27,7 @@ from .subjects import context_named
 
 MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _RESPONSE_TYPES: Final = (MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
-_WILDCARD: Final = re.compile(r"(?:^|,)\s*(?:application/)?\*")
+_WILDCARD: Final = re.compile(r"(?:^|,)\s*(?:application/|\*/)?\*(?!/)")
 Handler = Callable[..., Awaitable[object]]
 
 _CONFIG: Final[Mapping[str, Handler]] = {

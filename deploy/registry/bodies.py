@@ -53,7 +53,7 @@ def settings(body: Json) -> Json:
     found = {
         "compatibilityLevel": _choice(body, level_key, LEVELS, code),
         "compatibilityPolicy": _choice(body, "compatibilityPolicy", ("STRICT", "LENIENT"), code),
-        **{key: _field(body, key, bool, code) for key in ("normalize", "strict")},
+        **{key: _field(body, key, bool, code) for key in ("normalize", "strict", "validateNewSchemas")},
         **{key: _field(body, key, str, code) for key in ("alias", "compatibilityGroup")},
         **{key: _metadata(body, key, code) for key in ("defaultMetadata", "overrideMetadata")},
     }
@@ -74,9 +74,10 @@ def _references(body: Json) -> tuple[Reference, ...]:
         raise RegistryError(code, f"A schema may have at most {IMPORTS_MAX} references.")
     references = []
     for each in listed:
-        fields = each if isinstance(each, dict) else {}
-        name, subject = _field(fields, "name", str, code), _field(fields, "subject", str, code)
-        version = _field(fields, "version", int, code)
+        if not isinstance(each, dict):
+            raise RegistryError(Code.BAD_REQUEST, "Each reference must be an object.")
+        name, subject = _field(each, "name", str, code), _field(each, "subject", str, code)
+        version = _field(each, "version", int, code)
         if not name or not subject or not version or not LATEST <= version <= NUMBER_MAX:
             raise RegistryError(code, "Each reference needs a 'name', a 'subject' and a 'version' (-1: the latest).")
         references.append(Reference(name, subject, version))
@@ -98,7 +99,9 @@ def _metadata(body: Json, key: str, code: Code) -> Json | None:
     sensitive = _field(metadata, "sensitive", list, code) or []
     for texts in (*tags.values(), list(properties.values()), sensitive):
         if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
-            raise RegistryError(code, f"In '{key}', tags are lists of strings, and all other values are strings.")
+            raise RegistryError(
+                Code.BAD_REQUEST, f"In '{key}', tags are lists of strings, and all other values are strings."
+            )
     return merge_metadata({"tags": tags, "properties": properties, "sensitive": sensitive}) or {}
 
 
@@ -122,5 +125,7 @@ def _choice(body: Json, key: str, choices: Collection[str], code: Code) -> str |
 def _field(body: Json, key: str, expected: type, code: Code) -> Any:
     value = body.get(key)
     if value is not None and type(value) is not expected:
-        raise RegistryError(code, f"'{key}' must be {_TYPE_NAMES[expected]}.")
+        # Confluent's registry reads a number or a boolean as a string, and then finds that string invalid.
+        is_malformed = expected is not str or isinstance(value, list | dict)
+        raise RegistryError(Code.BAD_REQUEST if is_malformed else code, f"'{key}' must be {_TYPE_NAMES[expected]}.")
     return value

@@ -47,13 +47,13 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
         raise RegistryError(Code.VERSION_SOFT_DELETED, f"{name} {_ALREADY_HIDDEN}")
     _check_unreferenced(state, [version], permanent=False)
     removes = _settings(state, subject) if len(state.versions(subject)) == 1 else ()
-    return Decision(version.version, Change(_item(version), version._replace(deleted=True).to_json(), removes))
+    return Decision(version.version, Change(item_of(version), version._replace(deleted=True).to_json(), removes))
 
 
 def _hard_delete(state: State, versions: list[Version], response: object) -> Decision:
     _check_unreferenced(state, versions, permanent=True)
     subject, context = versions[0].subject, versions[0].context
-    removes = tuple(map(_item, versions))
+    removes = tuple(map(item_of, versions))
     ending = _ending_ids(state, versions)
     if new := [each for each in ending if (context, each[0]) not in state.deleted_ids][:_IDS_PER_RECORD]:
         note = Change(Item(KeyType.DELETED_IDS, context, new[0][0]), {"ids": new})
@@ -65,22 +65,22 @@ def _hard_delete(state: State, versions: list[Version], response: object) -> Dec
 
 def _ending_ids(state: State, versions: list[Version]) -> list[tuple[int, str]]:
     """The ids that no other version has, with their GUIDs."""
-    leaving = set(map(_item, versions))
+    leaving = set(map(item_of, versions))
     ending = {
         each.id: each.content.guid()
         for each in versions
-        if leaving.issuperset(map(_item, state.with_id(each.context, each.id)))
+        if leaving.issuperset(map(item_of, state.with_id(each.context, each.id)))
     }
     return sorted(ending.items())
 
 
 def _check_unreferenced(state: State, versions: list[Version], *, permanent: bool) -> None:
-    leaving = set(map(_item, versions))
+    leaving = set(map(item_of, versions))
     for version in versions:
         ids = {
             each.id
             for each in state.referrers(version)
-            if (permanent or not each.deleted) and _item(each) not in leaving
+            if (permanent or not each.deleted) and item_of(each) not in leaving
         }
         if ids:
             raise RegistryError(
@@ -95,5 +95,6 @@ def _settings(state: State, subject: str) -> tuple[Item, ...]:
     return tuple(Item(key_type, subject) for key_type, scopes in owned if subject in scopes)
 
 
-def _item(version: Version) -> Item:
+def item_of(version: Version) -> Item:
+    """What the records of a version are about."""
     return Item(KeyType.SCHEMA, version.subject, version.version)

@@ -8,9 +8,10 @@ from ..schemas.schema import Forms, SchemaType
 from .compatibility import Verdict, judge
 from .configuration import check_writable
 from .decision import Answers, Check, Decision
+from .deletion import item_of
 from .errors import Code, RegistryError
 from .lookups import LATEST, no_such_version, pin, resolve, version_of, versions_of
-from .records import Change, Item, KeyType
+from .records import Change, Item
 from .state import State
 from .subjects import check_name, split
 from .version import Content, Json, Version, merge_metadata
@@ -62,7 +63,7 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
     submission = _prepared(state, submission, deleted=False)
     found = _find(state, answers, submission, state.versions(subject))
     if found and submission.id in (None, found.id) and submission.version in (None, found.version):
-        return Decision(_response(found))
+        return Decision(found.to_brief_json())
     _check_mode(state, submission)
     number = _next_version(state, subject)
     if submission.version not in (None, number):
@@ -77,13 +78,23 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
             f"This schema is incompatible with the subject '{subject}' ({level}): " + " ".join(verdict.errors),
         )
     schema_id = _id_for(state, split(subject)[0], content)
-    return _add(Version(subject, number, schema_id, content.guid(), content, False, now_ms), verdict.warnings)
+    version = Version(subject, number, schema_id, content.guid(), content, False, now_ms)
+    return _add(version, verdict.warnings, _superseded(state, version))
+
+
+def _superseded(state: State, version: Version) -> tuple[Item, ...]:
+    """A schema that is registered again replaces its soft-deleted versions, unless a reference needs them."""
+    same = (each for each in state.with_id(version.context, version.id) if each.subject == version.subject)
+    return tuple(item_of(each) for each in same if each.deleted and not state.referrers(each))
 
 
 def _verdict(state: State, answers: Answers, submission: Submission, only: Version | None = None) -> Verdict:
+    forms, config = _forms(state, answers, submission), state.config(submission.subject)
+    if forms.is_invalid_if_new and config.get("validateNewSchemas", True):
+        raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {forms.hazard}")
     verdict = judge(state, answers, submission.subject, _to_store(state, answers, submission), only)
-    if hazard := _forms(state, answers, submission).hazard:
-        (verdict.errors if state.config(submission.subject).get("strict") else verdict.warnings).append(hazard)
+    if forms.hazard:
+        (verdict.errors if config.get("strict") else verdict.warnings).append(forms.hazard)
     return verdict
 
 
@@ -113,7 +124,7 @@ def _import(state: State, answers: Answers, submission: Submission, schema_id: i
         _check_not_reused(state, context, schema_id, (guid, content._replace(text=forms.stored).guid()))
     for each in holders:
         if each.subject == subject and not each.deleted and submission.version in (None, each.version):
-            return Decision(_response(each))
+            return Decision(each.to_brief_json())
     number = submission.version or _next_version(state, subject)
     if (taken := state.version(subject, number)) and taken.id != schema_id:
         raise RegistryError(Code.NOT_PERMITTED, f"Version {number} of '{subject}' exists, with the id {taken.id}.")
@@ -192,12 +203,8 @@ def _next_version(state: State, subject: str) -> int:
     return max(state.subjects.get(subject, ()), default=0) + 1
 
 
-def _add(version: Version, warnings: list[str]) -> Decision:
+def _add(version: Version, warnings: list[str], removes: tuple[Item, ...] = ()) -> Decision:
     if max(version.id, version.version) > NUMBER_MAX:
         raise RegistryError(Code.NOT_PERMITTED, f"Ids and versions end at {NUMBER_MAX}. Use another context.")
-    response = _response(version) | ({"warnings": warnings} if warnings else {})
-    return Decision(response, Change(Item(KeyType.SCHEMA, version.subject, version.version), version.to_json()))
-
-
-def _response(version: Version) -> Json:
-    return {"id": version.id, "version": version.version, "guid": version.guid} | version.content.to_json()
+    response = version.to_brief_json() | ({"warnings": warnings} if warnings else {})
+    return Decision(response, Change(item_of(version), version.to_json(), removes))

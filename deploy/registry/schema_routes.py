@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
+
 from ..schemas.schema import SchemaType
 from .access import Action
 from .call import Call
 from .errors import Code, RegistryError
 from .lookups import with_id
-from .subjects import DEFAULT_CONTEXT, context_named, has_prefix, split
+from .subjects import DEFAULT_CONTEXT, context_named, has_prefix, join, split
 from .version import Json, Version
 
 
 async def get_by_id(call: Call, number: str) -> Json:
     """Every consumer sends this request, so a known id is served from memory."""
     version = await call.formatted(await _known(call, number))
-    response = _schema(version)
+    response = version.to_json()
+    del response["id"]
+    if call.flag("includeSubjects"):  # Karapace's parameter
+        holders = sorted(await _with_id(call, number), key=attrgetter("timestamp_ms"))
+        response["subjects"] = list(dict.fromkeys(each.subject for each in holders if not each.deleted))
     if call.flag("fetchMaxId"):
         response["maxId"] = (await call.store.current()).highest_ids[version.context]
     return response
@@ -38,7 +44,8 @@ async def list_versions(call: Call, number: str) -> list[Json]:
 async def get_by_guid(call: Call, guid: str) -> Json:
     """Like `get_by_id`."""
     found = await call.readable((await call.store.recent()).with_guid(guid.lower())) or await _with_guid(call, guid)
-    return _schema(await call.formatted(found[0]))
+    version = await call.formatted(_best(found, ""))
+    return {"guid": version.guid} | version.content.to_json() | {"ts": version.timestamp_ms, "deleted": version.deleted}
 
 
 async def list_ids(call: Call, guid: str) -> list[Json]:
@@ -83,13 +90,22 @@ async def delete_context(call: Call, name: str) -> None:
 
 async def _known(call: Call, number: str) -> Version:
     state = await call.store.recent()
-    found, is_certain = with_id(state, _id(number), _hint(call))
+    hint = _hint(call)
+    found, is_certain = with_id(state, _id(number), hint)
     if found and not is_certain and not call.store.is_reachable:
         # Without a cluster, the default context answers for another subject only where no other context is in use.
         is_certain = found[0].context != DEFAULT_CONTEXT or len(state.contexts()) == 1
     if is_certain and (shown := await call.readable(found)):
-        return shown[0]
-    return (await _with_id(call, number))[0]
+        return _best(shown, hint)
+    return _best(await _with_id(call, number), hint)
+
+
+def _best(versions: list[Version], hint: str) -> Version:
+    """Of the versions with one schema, that of the hinted subject, or else a live one."""
+    if len(versions) == 1:
+        return versions[0]
+    hinted = join(versions[0].context, split(hint)[1])
+    return min(versions, key=lambda each: (each.subject != hinted, each.deleted))
 
 
 async def _with_id(call: Call, number: str) -> list[Version]:
@@ -114,10 +130,6 @@ async def _shown(call: Call, found: list[Version], name: str) -> list[Version]:
 async def _places(call: Call, number: str) -> list[tuple[str, int]]:
     found = await _with_id(call, number)
     return sorted((each.subject, each.version) for each in found if call.flag("deleted") or not each.deleted)
-
-
-def _schema(version: Version) -> Json:
-    return {"guid": version.guid} | version.content.to_json()
 
 
 def _hint(call: Call) -> str:

@@ -66,7 +66,8 @@ async def get_by_metadata(call: Call, name: str) -> Json:
 
 async def register(call: Call, name: str) -> Json:
     """Adds a version, or finds it."""
-    submission = (await _submission(call, name, Action.WRITE))._replace(force=call.flag("force"))
+    subject = await call.subject(name, Action.WRITE)
+    submission = (await _submission(call, subject, await call.body()))._replace(force=call.flag("force"))
     now_ms = time.time_ns() // 1_000_000
     may_evolve = await call.may(Action.EVOLVE, submission.subject)
     # Ids belong to the whole context: the highest one would leave none for others, for good.
@@ -91,15 +92,19 @@ async def register(call: Call, name: str) -> Json:
 
 async def look_up(call: Call, name: str) -> Json:
     """The version that has the schema in the body."""
-    submission, deleted = await _submission(call, name, Action.READ), call.flag("deleted")
+    subject, deleted = await call.subject(name, Action.READ), call.flag("deleted")
+    if (body := await call.body()).get("schema") in (None, ""):
+        versions_of(call.store.state, subject, deleted=deleted)
+        raise RegistryError(Code.SCHEMA_NOT_FOUND, "The body has no 'schema' to look up.")
+    submission = await _submission(call, subject, body)
     found = await call.ask(lambda state, answers: registration.look_up(state, answers, submission, deleted=deleted))
-    return (await call.formatted(found)).to_json()
+    return {"subject": found.subject} | (await call.formatted(found)).to_brief_json()
 
 
 async def check_compatibility(call: Call, name: str, number: str | None = None) -> Json:
     """Whether the schema in the body fits one version, or all that the level names."""
     only = None if number is None else version_number(number)
-    submission = await _submission(call, name, Action.READ)
+    submission = await _submission(call, await call.subject(name, Action.READ), await call.body())
     verdict = await call.ask(lambda state, answers: registration.try_out(state, answers, submission, only))
     response: Json = {"is_compatible": not verdict.errors}
     if call.flag("verbose"):
@@ -128,9 +133,8 @@ async def _version(call: Call, name: str, number: str) -> Version:
     return version_of(call.store.state, subject, version, deleted=call.flag("deleted"))
 
 
-async def _submission(call: Call, name: str, action: Action) -> Submission:
-    subject = await call.subject(name, action)
-    submission = bodies.submission(subject, await call.body(), normalize=call.flag("normalize"))
+async def _submission(call: Call, subject: str, body: Json) -> Submission:
+    submission = bodies.submission(subject, body, normalize=call.flag("normalize"))
     # Otherwise, a reference and `format=resolved` would show any schema.
     await call.require_references(split(subject)[0], submission.content)
     return submission

@@ -73,6 +73,10 @@ class Version(NamedTuple):
         head = {"subject": self.subject, "version": self.version, "id": self.id, "guid": self.guid}
         return head | self.content.to_json() | {"ts": self.timestamp_ms, "deleted": self.deleted}
 
+    def to_brief_json(self) -> Json:
+        """As the response to a registration has it."""
+        return {"id": self.id, "version": self.version, "guid": self.guid} | self.content.to_json()
+
 
 def merge_metadata(*layers: Json | None) -> Json | None:
     """Returns metadata without empty parts, and sorted. A property of a later layer replaces that of an earlier one."""

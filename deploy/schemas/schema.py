@@ -57,7 +57,9 @@ class Forms:
     normalized: str
     """The same with `normalize=true`. It is equal for the source of a Protobuf file and for its descriptor."""
     hazard: str = ""
-    """A fault of the schema itself that Confluent's registry accepts, in sentences with the way out."""
+    """A fault of the schema itself that Confluent's registry can accept, in sentences with the way out."""
+    is_invalid_if_new: bool = False
+    """A new version may have that fault only where the setting `validateNewSchemas` is false."""
 
 
 class Direction(StrEnum):

@@ -203,17 +203,26 @@ def _compare_here(client: RegistryClient, sandbox: BlockingSandbox, subject: str
     level = str(config["compatibilityLevel"])
     numbers = sorted(client.find(path_of("subjects", subject, "versions")) or ())
     earlier = [get_version(client, subject, each).schema for each in numbers[0 if _TRANSITIVE in level else -1 :]]
-    verdict = compare(sandbox, new, earlier, level, lenient=config.get("compatibilityPolicy") == "LENIENT")
+    lenient, validate = config.get("compatibilityPolicy") == "LENIENT", config.get("validateNewSchemas") is not False
+    verdict = compare(sandbox, new, earlier, level, lenient=lenient, validate=validate)
     return Verdict(level, verdict.problems + verdict.warnings) if config.get("strict") else verdict
 
 
 def compare(
-    sandbox: BlockingSandbox, new: Schema, earlier: Sequence[Schema], level: str, *, lenient: bool = False
+    sandbox: BlockingSandbox,
+    new: Schema,
+    earlier: Sequence[Schema],
+    level: str,
+    *,
+    lenient: bool = False,
+    validate: bool = True,
 ) -> Verdict:
     """Compares a schema with each of the earlier ones, offline. :raises InvalidSchemaError: one is invalid"""
-    hazard = sandbox.check(new).hazard
+    forms = sandbox.check(new)
     problems: list[str] = []
-    warnings = [hazard] if hazard else []
+    warnings: list[str] = []
+    if forms.hazard:
+        (problems if validate and forms.is_invalid_if_new else warnings).append(forms.hazard)
     for old in earlier:
         for direction in directions_of(level):
             if old.type is not new.type:

@@ -47,5 +47,7 @@ def choose(random: Random, model: Model) -> tuple[Step, Model]:
         level = None if model.level and random.random() < 0.5 else random.choice(("NONE", "FULL", "FORWARD"))
         return SetLevel(level), model._replace(level=level)
     text = f"schema {random.randrange(random.choice((3, 10**9)))}"
-    added = {} if (text, False) in model.versions.values() else {max(model.versions, default=0) + 1: (text, False)}
-    return Register(text), model._replace(versions=model.versions | added)
+    if (text, False) in model.versions.values():
+        return Register(text), model
+    others = {number: each for number, each in model.versions.items() if each != (text, True)}
+    return Register(text), model._replace(versions=others | {max(model.versions, default=0) + 1: (text, False)})

@@ -16,7 +16,7 @@ _HAZARDS_MAX: Final = 10
 def check(schema: Schema) -> Forms:
     """Validates a schema, and returns its texts.
 
-    A default of the wrong type is only a hazard: Java has refused it since Avro 1.9, but Confluent's registry has not.
+    A default of the wrong type does not raise: older registries accepted it, and their schemas must stay usable.
     """
     root, imported, wrong_defaults = parse(schema, validate=True)
     problem = "has a default that is not of its type, {}, so fastavro and Java refuse the schema"
@@ -26,7 +26,7 @@ def check(schema: Schema) -> Forms:
     ]
     if more := len(wrong_defaults) - len(hazards):
         hazards.append(f"There are {more} more.")
-    return Forms(text_of(root, imported), text_of(root, imported, is_sorted=True), " ".join(hazards))
+    return Forms(text_of(root, imported), text_of(root, imported, is_sorted=True), " ".join(hazards), bool(hazards))
 
 
 def render(schema: Schema, form: str) -> str:

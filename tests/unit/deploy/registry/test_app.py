@@ -56,6 +56,8 @@ def test_one_schema_has_one_id_however_it_is_spelled(api: RegistryApi) -> None:
         ("GET /schemas/ids/2", {}, 40403),
         ("GET /schemas/guids/0", {}, 40403),
         ("POST /subjects/a", {"schema": V2}, 40403),
+        ("POST /subjects/a", {"schemaType": "AVRO"}, 40403),
+        ("POST /subjects/b", {"schema": ""}, 40401),
         ("DELETE /subjects/a?permanent=true", {}, 40405),
         ("DELETE /subjects/a/versions/1?permanent=true", {}, 40407),
         ("GET /config/a", {}, 40408),
@@ -63,13 +65,16 @@ def test_one_schema_has_one_id_however_it_is_spelled(api: RegistryApi) -> None:
         ("POST /subjects/a/versions", {"schema": BREAKING}, 40901),
         ("POST /subjects/a/versions", {"schema": "{}", "schemaType": "JSON"}, 40901),
         ("POST /subjects/a/versions", {"schema": "{"}, 42201),
-        ("POST /subjects/a/versions", {"schema": {"type": "int"}}, 42201),
+        ("POST /subjects/a/versions", {"schema": 7}, 42201),
+        ("POST /subjects/a/versions", {"schema": {"type": "int"}}, 400),
+        ("POST /subjects/a/versions", {"schema": V2, "references": 7}, 400),
         ("POST /subjects/a/versions", {"schema": V2, "schemaType": "XML"}, 42201),
         ("POST /subjects/a/versions", {"schema": V2, "version": 7}, 42201),
         ("POST /subjects/a/versions", {"schema": V2, "ruleSet": {"domainRules": [{}]}}, 42201),
-        ("POST /subjects/a/versions", {"schema": V2, "metadata": {"tags": {"a": "b"}}}, 42201),
+        ("POST /subjects/a/versions", {"schema": V2, "metadata": {"tags": {"a": "b"}}}, 400),
         ("POST /subjects/u/versions", {"schema": USER, "references": TO_ADDRESS}, 42201),
-        ("POST /subjects/u/versions", {"schema": USER, "references": [7]}, 42201),
+        ("POST /subjects/u/versions", {"schema": USER, "references": [7]}, 400),
+        ("POST /subjects/u/versions", {"schema": USER, "references": [{}]}, 42201),
         ("GET /subjects/a/versions/0", {}, 42202),
         ("PUT /config", {"compatibility": "SOME"}, 42203),
         ("PUT /mode", {"mode": "SOME"}, 42204),
@@ -146,6 +151,28 @@ def test_references_are_pinned_served_hashed_and_protected(api: RegistryApi) -> 
     assert api("DELETE /subjects/user?permanent=true") == api("DELETE /subjects/address?permanent=true") == [1]
 
 
+def test_a_soft_deleted_version_with_referrers_outlives_its_repetition(api: RegistryApi) -> None:
+    api.register("address", ADDRESS)
+    api.register("user", USER, references=TO_ADDRESS)
+    assert api("DELETE /subjects/user") == api("DELETE /subjects/address") == [1]
+    assert api.register("address", ADDRESS) == (1, 2)
+    assert "zip" in api("GET /schemas/ids/2?format=resolved")["schema"]
+
+
+def test_an_id_comes_with_a_version_and_on_request_with_the_readable_subjects(api: RegistryApi) -> None:
+    for subject in ("z", "mine", "a", "gone"):
+        api.register(subject, V1)
+    api("DELETE /subjects/gone")
+    for subject in ("z", "mine", "gone"):
+        version = api(f"GET /subjects/{subject}/versions/1?deleted=true")
+        assert api(f"GET /schemas/ids/1?subject={subject}") | {"id": 1} == version
+    assert api("GET /schemas/ids/1")["deleted"] is False
+    assert api("GET /schemas/ids/1?includeSubjects=True")["subjects"] == ["z", "mine", "a"]
+    with RegistryApi(api.topic, OnlyMine()) as limited:
+        found = limited("GET /schemas/ids/1?includeSubjects=true&subject=z")
+        assert (found["subject"], found["subjects"]) == ("mine", ["mine"])
+
+
 def test_a_chain_of_references_has_a_limit(api: RegistryApi) -> None:
     for number in range(IMPORT_DEPTH_MAX + 1):
         key = {"keytype": "SCHEMA", "subject": f"s{number}", "version": 1, "magic": 1}
@@ -161,7 +188,8 @@ def test_a_soft_delete_hides_and_a_hard_one_never_frees_the_id(api: RegistryApi)
     assert api("DELETE /subjects/a/versions/latest") == 2
     assert api.refusal("DELETE /subjects/a/versions/2") == 40406
     assert api.refusal("POST /subjects/a", schema=V2) == 40403
-    assert api("POST /subjects/a?deleted=true", schema=V2)["deleted"] is True
+    found = api("POST /subjects/a?deleted=true", schema=V2)
+    assert found["version"] == 2 and found.keys() == {"subject", "version", "id", "guid", "schemaType", "schema"}
     assert [api(f"GET /subjects/a/versions?{each}=true") for each in ("x", "deleted", "deletedOnly")] == [
         [1],
         [1, 2],
@@ -169,11 +197,12 @@ def test_a_soft_delete_hides_and_a_hard_one_never_frees_the_id(api: RegistryApi)
     ]
     assert api("GET /schemas/ids/2")["schema"] == V2
     assert api.register("a", V2) == (2, 3)
+    assert api("GET /subjects/a/versions?deleted=true") == [1, 3]
     api("PUT /config/a", compatibility="NONE")
     assert api("DELETE /subjects/a") == [1, 3]
     assert (api.refusal("DELETE /subjects/a"), api.refusal("GET /config/a")) == (40404, 40408)
     assert (api("GET /subjects"), api("GET /subjects?deletedOnly=true")) == ([], ["a"])
-    assert api("DELETE /subjects/a?permanent=true") == [1, 2, 3]
+    assert api("DELETE /subjects/a?permanent=true") == [1, 3]
     assert api.refusal("GET /schemas/ids/2") == 40403
     api.settle()
     assert [json.loads(each.key)["keytype"] for each in api.topic.records] == ["DELETED_IDS"]
@@ -215,9 +244,16 @@ def test_a_hazard_is_a_warning_unless_the_level_is_strict(api: RegistryApi) -> N
     assert api.store.counters["warnings"] == 1
 
 
-def test_a_default_of_the_wrong_type_is_a_hazard_from_the_first_version_on(api: RegistryApi) -> None:
+def test_a_default_of_the_wrong_type_is_refused_only_in_a_new_version(api: RegistryApi) -> None:
     field = {"name": "note", "type": "string", "default": None}
     schema = json.dumps({"type": "record", "name": "Order", "fields": [field]})
+    for path in ("/subjects/a/versions", "/compatibility/subjects/a/versions"):
+        assert api.refusal(f"POST {path}", schema=schema) == 42201
+    api("PUT /mode/old", mode="IMPORT")
+    api.register("old", schema, id=1)
+    api("DELETE /mode/old")
+    assert api.register("old", schema) == (api("POST /subjects/old", schema=schema)["id"], 1)
+    api("PUT /config", validateNewSchemas=False)
     [warning] = api("POST /subjects/a/versions?verbose=true", schema=schema)["warnings"]
     assert warning.startswith("Order.note has a default that is not of its type, string")
     api("PUT /config", strict=True)
@@ -236,7 +272,7 @@ def test_warnings_are_always_logged_and_counted_but_sent_only_if_verbose(
     assert api.store.counters["warnings"] == 1 and "schema_hazard" in caplog.text
 
 
-@pytest.mark.parametrize("accepted", ["text/*", "application/xml", "application/vnd.schemaregistry.v2+json"])
+@pytest.mark.parametrize("accepted", ["text/*", "application/xml", "*/x", "application/vnd.schemaregistry.v2+json"])
 def test_a_request_for_another_type_is_refused_before_it_changes_anything(api: RegistryApi, accepted: str) -> None:
     response = api.send("POST /subjects/a/versions", json={"schema": V1}, headers={"accept": accepted})
     assert (response.status_code, response.json()["error_code"], len(api.topic.history)) == (406, 406, 0)
