@@ -88,11 +88,10 @@ class _Comparison:
         written, read = self._writer.fields(name), self._reader.fields(name)
         old, new = self._roles.old_and_new(written, read)
         were_in, are_in = self._writer.oneofs(name), self._reader.oneofs(name)
-        new_oneofs = set(are_in.values()) - set(were_in.values())
         for number in sorted(written.keys() & read.keys()):
             writer, reader = written[number], read[number]
-            # Confluent's registry compares neither extensions nor a field that enters a new oneof.
-            is_unchecked = writer.is_extension or reader.is_extension or are_in.get(number) in new_oneofs
+            # Confluent's registry compares neither extensions nor a field that enters or leaves a oneof.
+            is_unchecked = writer.is_extension or reader.is_extension or were_in.get(number) != are_in.get(number)
             for difference in self._field(f"{path}.{new[number].name}", writer, reader):
                 yield replace(difference, is_incompatible=False) if is_unchecked else difference
         for number in sorted(written.keys() ^ read.keys()):
@@ -129,18 +128,21 @@ class _Comparison:
         kept, remedy = set(were_in.values()) & set(are_in.values()), "Keep each field in or out of its oneof."
         for number, field in written.items():
             was_in, is_in = were_in.get(number), are_in.get(number)
-            if was_in in kept and number not in read:
+            if was_in and number in read and is_required(read[number]):
+                yield Difference(f"{path}.{field.name}", self._roles.changed(f"the oneof {was_in}", "required"), remedy)
+            elif was_in in kept and number not in read:
                 way_out = self._roles.advice("Keep the field.", "Add it outside the oneof.")
                 yield Difference(f"{path}.{field.name}", f"of the oneof {was_in} {self._roles.only_written}", way_out)
             elif was_in != is_in and (was_in in kept or is_in in kept):
                 places = (f"the oneof {each}" if each else "no oneof" for each in (was_in, is_in))
-                yield Difference(f"{path}.{field.name}", self._roles.changed(*places), remedy)
+                is_refused = was_in is None or was_in in kept
+                yield Difference(f"{path}.{field.name}", self._roles.changed(*places), remedy, is_refused)
         for oneof in sorted(set(are_in.values()) - kept):
             numbers = [number for number in written if are_in.get(number) == oneof]
             if len({were_in.get(number, number) for number in numbers}) > 1:
                 names = ", ".join(read[number].name for number in numbers)
                 problem = f"is a oneof only in {self._roles.reader}, which keeps just one of {names}"
-                is_refused = sum(number not in were_in for number in numbers) > 1
+                is_refused = any(number not in were_in for number in numbers)
                 yield Difference(f"{path}.{oneof}", problem, remedy, is_refused)
 
     def _enum(self, writer: Any, reader: Any) -> Iterator[Difference]:

@@ -89,12 +89,20 @@ def _default(field: Any) -> object:
 
 def label_changes(path: str, writer: Any, reader: Any, roles: Roles) -> Iterator[Difference]:
     changed = roles.changed(_label(writer), _label(reader))
-    if is_required(writer) != is_required(reader):
-        yield Difference(path, changed, "Keep the label: a field must be required in both versions or in neither.")
+    if _label(writer) != _label(reader) and _is_labeled_number(writer) and _is_labeled_number(reader):
+        yield Difference(path, changed, NEW_FIELD)
+    elif is_required(reader) and not is_required(writer):
+        yield hazard(path, f"{changed}, so {roles.reader} fails on records without it", "Keep the label.")
     elif is_repeated(writer) and not is_repeated(reader):
         yield hazard(path, f"{changed}, so {roles.reader} loses some or all of its values", NEW_FIELD)
     elif is_repeated(reader) and not is_repeated(writer) and not writer.has_presence:
         yield hazard(path, f"{changed}, so {roles.reader} reads a zero or empty value as an empty list", NEW_FIELD)
+
+
+def _is_labeled_number(field: Any) -> bool:
+    """Confluent's registry compares the labels only of these, and a plain proto3 field has none."""
+    is_number = not field.message_type and field.type not in (Field.TYPE_STRING, Field.TYPE_BYTES)
+    return is_number and (is_repeated(field) or field.has_presence)
 
 
 def _label(field: Any) -> str:

@@ -49,9 +49,14 @@ EXAMPLES = {
         bodies("map<string, N> m = 2;", "map<string, N> n = 2;"),
     ],
     "Add or remove `optional`": [*types("int32 -> optional int32"), bodies(A + B, f"optional {A} optional {B}")],
-    "Add or remove `required`, or a required field": [
-        bodies("", f"required {A}", 2),
+    "Add or remove a required field": [bodies("", f"required {A}", 2), bodies(f"required {A}", "", 2)],
+    "Change between `optional`, `required` and `repeated`, for a number, `bool` or enum": [
         bodies(f"optional {A}", f"required {A}", 2),
+        bodies("optional E a = 1;", "repeated E a = 1;", 2),
+        *types("optional int32 -> repeated int32", "repeated bool -> optional bool"),
+    ],
+    "Make a string, `bytes` or a message `required`": [
+        bodies(f"optional {kind} a = 1;", f"required {kind} a = 1;", 2) for kind in ("string", "bytes", "N")
     ],
     "Change a field's number, or swap two": [bodies(A, "int32 a = 2;"), bodies(A + B, "int32 a = 2; int32 b = 1;")],
     "Use a reserved number": [bodies("reserved 1 to 5;", B), enums("X = 0; reserved 1;", "X = 0; Y = 1;")],
@@ -70,17 +75,22 @@ EXAMPLES = {
     "Change to a type with another encoding, or to another message": types(
         "int32 -> sint32", "float -> double", "N -> O", "N -> bytes", "map<bool, N> -> map<bool, O>", "fixed32 -> float"
     ),
-    "Make an `optional` field or a message field `repeated`": types(
-        "optional int32 -> repeated int32", "N -> repeated N"
+    "Make an `optional` string or a message field `repeated`": types(
+        "optional string -> repeated string", "N -> repeated N"
     ),
     "Make a plain proto3 field `repeated`": types("int32 -> repeated int32", "string -> repeated string"),
     "Move one field into a new oneof": [bodies(A, f"oneof o {{ {A} {B} }}")],
     "Move one field into a new oneof, and change its type": [bodies(A, "oneof o { string a = 1; }")],
-    "Move several fields into a new oneof": [bodies(A + B, f"oneof o {{ {A} {B} }}")],
+    "Move a required field into a new oneof": [bodies("required N a = 1;", "oneof o { N a = 1; }", 2)],
+    "Move several fields into a new oneof": [
+        bodies(A + B, f"oneof o {{ {A} {B} }}"),
+        bodies(f"oneof p {{ {A} }} {B}", f"oneof o {{ {A} {B} }}"),
+    ],
     "Move a field into an existing oneof": [bodies(f"oneof o {{ {A} }} {B}", f"oneof o {{ {A} {B} }}")],
     "Add a field to a oneof": [bodies(f"oneof o {{ {A} }}", f"oneof o {{ {A} {B} }}")],
     "Remove a field from a oneof": [bodies(f"oneof o {{ {A} {B} }}", f"oneof o {{ {A} }}")],
     "Merge two oneofs under a new name": [bodies(f"oneof o {{ {A} }} oneof p {{ {B} }}", f"oneof q {{ {A} {B} }}")],
+    "Merge a oneof into another": [bodies(f"oneof o {{ {A} }} oneof p {{ {B} }}", f"oneof o {{ {A} {B} }}")],
     "Add a value to an open enum (proto3)": [enums("X = 0;", "X = 0; Y = 1;")],
     "Add a value to a closed enum (proto2)": [enums("X = 0;", "X = 0; Y = 1;", 2)],
     "Change the number of an enum's value": [enums("X = 0; Y = 1;", "X = 0; Y = 2;")],
