@@ -38,7 +38,8 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
     reader, writer = documents if is_backward else reversed(documents)
     versions = Versions(is_backward, is_pydantic=documents[0].looks_like_pydantic)
     try:
-        refused = Verdict(versions, lenient).compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
+        verdict = Verdict(versions, lenient, reader.drafts[0])
+        refused = verdict.compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
         found = refused or _hazards(writer, reader, versions)
     except (TooComplexError, RecursionError):
         refused, found = [], [Finding("has too many nested alternatives to be compared", "Check the change by hand.")]

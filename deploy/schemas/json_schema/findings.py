@@ -112,6 +112,11 @@ class Versions:
         named = keyword if rule is None else f"{keyword} {show(rule)}"
         return Finding(f"has {named} in {self.reader}, which data of {self.writer} may break", f"{self._undo}.")
 
+    def by_rule(self, change: str) -> Finding:
+        """The reader allows all data of the writer, but says so in another form."""
+        problem = f"{change}. That is harmless, but Confluent's rules refuse it"
+        return Finding(problem, "Keep the old form, or use the level NONE for this one version.")
+
     def undecided(self, keyword: str) -> Finding:
         """The change may be harmless."""
         problem = f"has {keyword} in {self.reader}, and Klamm cannot tell whether all data of {self.writer} fits it"

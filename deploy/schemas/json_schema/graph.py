@@ -179,8 +179,15 @@ class _Loader:
             node.update({} if keyword == "$ref" else {DYNAMIC: True})
         for pattern in (node.get("pattern", ""), *node.get("patternProperties", ())):
             check_pattern(pattern)
-        properties = keywords.get("properties", {}).items()
-        node.defaults = frozenset(name for name, each in properties if isinstance(each, dict) and "default" in each)
+        node.defaults = frozenset(
+            name for name, each in keywords.get("properties", {}).items() if self._has_default(each)
+        )
+
+    def _has_default(self, contents: Any) -> bool:
+        """From draft 2019-09 on, Confluent's registry takes null for none."""
+        if not isinstance(contents, dict) or "default" not in contents:
+            return False
+        return contents["default"] is not None or self._drafts[id(contents)] <= Draft.V7
 
 
 def _keywords(contents: dict[str, Any], draft: Draft) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Which changes are incompatible, by the rules that Confluent documents for its registry.
+"""Which changes are incompatible, by the rules that Confluent's registry is seen to follow.
 
 They compare two schemas keyword by keyword. So they refuse some harmless changes, and pass some harmful ones, which
 proof.py finds.
@@ -6,10 +6,11 @@ proof.py finds.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from fractions import Fraction
 from typing import Final
 
+from .document import Draft
 from .findings import Budget, Finding, Search, Versions, closest, under
 from .graph import ANYTHING, NOTHING, Node
 from .limits import BOUNDS, SIZES, are_same, keeps_limit, listed_values, value_key
@@ -29,8 +30,8 @@ _KEYWORDS: Final = {
 class Verdict:
     """`lenient` leaves out all rules about properties that only one of the versions declares."""
 
-    def __init__(self, versions: Versions, lenient: bool) -> None:
-        self._say, self._is_lenient = versions, lenient
+    def __init__(self, versions: Versions, lenient: bool, draft: Draft) -> None:
+        self._say, self._is_lenient, self._draft = versions, lenient, draft
         self._budget = Budget()
         self._search = Search(self._budget)
         self._parts: dict[Node, list[Node]] = {}
@@ -45,20 +46,18 @@ class Verdict:
         if reader is NOTHING:
             return [self._say.not_allowed("present")]
         written, read = self._split(writer) or [ANYTHING], self._split(reader)
-        if read != [reader]:
-            return [finding for part in read for finding in self.compare(writer, part)]
-        if written != [writer]:
-            alike = sorted(written, key=lambda part: part.keys().isdisjoint(reader))
-            attempts = [(part, reader) for part in alike] + [(writer, each) for each in _branches(reader)]
-            return closest(self.compare(*attempt) for attempt in attempts)
+        if len(written) > 1 and len(read) == 1 and _branches(read[0]):
+            return self._parts_to_union(writer, read[0])
+        if read != [reader] or written != [writer]:
+            return self._all_parts(written, read)
         if _branches(writer) or _branches(reader):
             return self._unions(writer, reader)
         return list(self._single(writer, reader))
 
     def _split(self, node: Node) -> list[Node]:
-        """The parts that a value must all fit. Each is one type, one union, one list of values, or one `not`."""
+        """The parts that a value must all fit. Each is one type, union, list of values, `not` or `if`."""
         if node not in self._parts:
-            parts = [Node({key: node[key]}) for key in ("enum", "const", "not", "anyOf", "oneOf") if key in node]
+            parts = [Node({key: node[key]}) for key in ("enum", "const", "not", "if", "anyOf", "oneOf") if key in node]
             implied = [name for name, keywords in _KEYWORDS.items() if not node.keys().isdisjoint(keywords)]
             typed = [_of_type(node, name) for name in node.get("type", implied)]
             if "type" in node and len(typed) > 1:
@@ -66,6 +65,31 @@ class Verdict:
             self._parts |= {part: [part] for part in (*typed, *parts)}
             self._parts[node] = [*typed, *parts, *node.get("allOf", ())]
         return self._parts[node]
+
+    def _all_parts(self, written: list[Node], read: list[Node]) -> list[Finding]:
+        """Each part of the reader needs one of the writer for itself."""
+        found: list[Finding] = []
+        for other in read:
+            alike = sorted(written, key=other.keys().isdisjoint)
+            found += closest(self.compare(one, other) for one in alike)
+        if found or _have_partners(read, written, lambda other, one: self._fits(one, other)):
+            return found
+        return [self._say.stricter("a further condition")]
+
+    def _fits(self, writer: Node, reader: Node) -> bool:
+        return not self.compare(writer, reader)
+
+    def _parts_to_union(self, writer: Node, reader: Node) -> list[Finding]:
+        """One alternative that takes the whole writer is not enough: each part needs an alternative for itself."""
+        written, read = self._split(writer), _branches(reader)
+        if "anyOf" in reader and _have_partners(written, read, self._fits):
+            return []
+        attempts = [(part, reader) for part in written] + [(writer, each) for each in read]
+        if found := closest(self.compare(*attempt) for attempt in attempts):
+            return found
+        if self._draft >= Draft.V2019 and "anyOf" in reader and any(self._split(each)[1:] for each in read):
+            return []
+        return [self._say.by_rule(f"has alternatives only in {self._say.reader}")]
 
     def _unions(self, writer: Node, reader: Node) -> list[Finding]:
         """Each alternative of the writer needs one of the reader for itself."""
@@ -75,18 +99,7 @@ class Verdict:
             return found
         if "anyOf" in writer and "oneOf" in reader:
             return [self._say.overlapping()]
-        partners: dict[int, Node] = {}
-
-        def place(one: Node, tried: set[int]) -> bool:
-            for index, other in enumerate(read):
-                if index not in tried and not self.compare(one, other):
-                    tried.add(index)
-                    if index not in partners or place(partners[index], tried):
-                        partners[index] = one
-                        return True
-            return False
-
-        if all(place(one, set()) for one in written):
+        if _have_partners(written, read, self._fits):
             return []
         problem = f"has alternatives in {self._say.writer} that are merged into one in {self._say.reader}"
         return [Finding(problem, "Keep each alternative.")]
@@ -95,19 +108,24 @@ class Verdict:
         if "not" in reader:
             if "not" not in writer or self.compare(reader["not"], writer["not"]):
                 yield self._say.stricter("`not`")
+        elif "if" in reader:
+            if "if" not in writer:
+                yield self._say.stricter("`if`")
         elif (allowed := listed_values(reader)) is not None:
             if (values := listed_values(writer)) is None:
                 yield self._say.stricter(*next(iter(reader.items())))
             keys = set(map(value_key, allowed))
-            lost = (each for each in values or () if value_key(each) not in keys)
+            lost = [each for each in values or () if value_key(each) not in keys]
             yield from (self._say.value_not_allowed(each, allowed) for each in lost)
+            if values is not None and not lost and ("const" in writer) != ("const" in reader):
+                yield self._say.by_rule("changes between const and enum")
         elif "type" not in writer:
             yield self._say.stricter("the type", reader["type"][0])
         elif writer["type"] != reader["type"] and (*writer["type"], *reader["type"]) != ("integer", "number"):
             yield self._say.not_allowed(f"of type {writer['type'][0]}")
         else:
             yield from self._limits(writer, reader)
-            yield from self._items(writer, reader)
+            yield from self._arrays(writer, reader)
             yield from self._properties(writer, reader)
             yield from self._requirements(writer, reader)
 
@@ -121,6 +139,17 @@ class Verdict:
                 is_kept = keyword not in ("pattern", "uniqueItems") or not rule or writer.get(keyword) == rule
             if not is_kept:
                 yield self._say.stricter(keyword, rule)
+            elif rule == 0 and keyword.startswith("min") and keyword not in writer:
+                yield self._say.by_rule(f"has {keyword} 0 only in {self._say.reader}")
+
+    def _arrays(self, writer: Node, reader: Node) -> list[Finding]:
+        """The `items` of an array do not stand for those of a tuple, nor the other way round."""
+        found = list(self._items(writer, reader))
+        if found or ("prefixItems" in writer) == ("prefixItems" in reader):
+            return found
+        if any(self._items(ANYTHING, reader)):
+            return [self._say.by_rule("changes between an array and a tuple")]
+        return []
 
     def _items(self, writer: Node, reader: Node) -> Iterator[Finding]:
         written, read = writer.get("prefixItems", []), reader.get("prefixItems", [])
@@ -158,6 +187,22 @@ class Verdict:
         for name, inner in reader.get("dependentSchemas", {}).items():
             if self.compare(writer.get("dependentSchemas", {}).get(name, ANYTHING), inner):
                 yield self._say.stricter("a dependency of", name)
+
+
+def _have_partners(seekers: list[Node], others: list[Node], fits: Callable[[Node, Node], bool]) -> bool:
+    """True if each seeker can be paired with one of the others that it fits, and none of those is taken twice."""
+    partners: dict[int, Node] = {}
+
+    def place(one: Node, tried: set[int]) -> bool:
+        for index, other in enumerate(others):
+            if index not in tried and fits(one, other):
+                tried.add(index)
+                if index not in partners or place(partners[index], tried):
+                    partners[index] = one
+                    return True
+        return False
+
+    return all(place(one, set()) for one in seekers)
 
 
 def _of_type(node: Node, name: str) -> Node:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import json
 from typing import Any
 
@@ -18,6 +19,7 @@ PARTLY_OPEN = OPEN | {"additionalProperties": INTEGER}
 WITH_B = {"properties": {"a": TEXT, "b": INTEGER}}
 WITH_DEFAULT = {"type": "object", "properties": {"a": TEXT | {"default": ""}}}
 TUPLE = {"type": "array", "items": [TEXT], "additionalItems": False}
+NULL, LETTERS = {"type": "null"}, TEXT | {"enum": ["a", "b"]}
 NEWEST = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
 
 CHANGES: dict[str, list[tuple[Any, Any]]] = {
@@ -34,31 +36,54 @@ CHANGES: dict[str, list[tuple[Any, Any]]] = {
     "Allow `null`, or add another alternative to `anyOf`": [
         (TEXT, {"type": ["string", "null"]}),
         (OPEN, {"anyOf": [INTEGER, OPEN]}),
+        (LETTERS, {"type": ["string", "null"], "enum": ["a", "b", None]}),
+        (NEWEST | LETTERS, NEWEST | {"anyOf": [LETTERS, NULL]}),
+        ({"anyOf": [LETTERS, NULL]}, {"anyOf": [TEXT, NULL]}),
+    ],
+    "Make an enum that has a `type` one of several alternatives": [
+        (LETTERS, {"anyOf": [LETTERS, NULL]}),
+        (LETTERS, {"type": ["string", "null"]}),
+        (TEXT | {"const": "a"}, {"anyOf": [TEXT, INTEGER]}),
+        (NEWEST | LETTERS, NEWEST | {"oneOf": [LETTERS, NULL]}),
+    ],
+    "Move several alternatives into one": [
+        ({"type": ["string", "integer"]}, {"anyOf": [{"type": ["string", "integer"]}, NULL]}),
+        ({"anyOf": [TEXT, INTEGER, NULL]}, {"anyOf": [{}, NULL]}),
     ],
     "Add an alternative to `oneOf` that overlaps with another": [
         ({"oneOf": [TEXT, INTEGER]}, {"oneOf": [TEXT, INTEGER, {"type": "number"}]})
     ],
     "`integer` to `number`": [(INTEGER, {"type": "number"})],
     "Add a value to an enum": [
-        (TEXT | {"const": "a"}, TEXT | {"enum": ["a", "b"]}),
+        (TEXT | {"enum": ["a"]}, LETTERS),
         ({"enum": [1]}, {"enum": [1, True]}),
     ],
+    "`const` to `enum`": [(TEXT | {"const": "a"}, LETTERS), ({"const": "a"}, {"enum": ["a"]})],
     "Add or tighten a limit, such as `maximum` or `minLength`": [
         (INTEGER | {"maximum": 9}, INTEGER | {"maximum": 8}),
         (INTEGER | {"multipleOf": 2}, INTEGER | {"multipleOf": 4}),
         (TEXT, TEXT | {"minLength": 1}),
+        (TEXT, TEXT | {"minLength": 0}),
         (TUPLE, TUPLE | {"uniqueItems": True}),
     ],
     "Change a `pattern`": [(TEXT | {"pattern": "^a"}, TEXT | {"pattern": "^b"})],
     "Add a `format`": [(TEXT, TEXT | {"format": "date"})],
     "Add an item to a closed tuple": [(TUPLE, TUPLE | {"items": [TEXT, INTEGER]})],
+    "Turn an array into a tuple": [
+        ({"type": "array", "items": TEXT}, {"type": "array", "items": [TEXT]}),
+        ({"type": "array", "items": TEXT}, TUPLE),
+        (NEWEST | {"type": "array", "items": TEXT}, NEWEST | {"type": "array", "prefixItems": [TEXT], "items": TEXT}),
+    ],
     "Change `prefixItems` in a schema without `$schema`": [
         ({"type": "array", "prefixItems": [TEXT]}, {"type": "array", "prefixItems": [INTEGER]})
     ],
-    "Add `propertyNames`, `contains`, `if` or `unevaluatedProperties`": [
+    "Add a condition with `if`, `allOf`, `anyOf` or `oneOf`": [
+        (OPEN, OPEN | {"if": {"required": ["a"]}, "then": {"required": ["b"]}}),
+        *((OPEN, OPEN | {each: [{"required": ["b"]}]}) for each in ("allOf", "anyOf", "oneOf")),
+    ],
+    "Add `propertyNames`, `contains` or `unevaluatedProperties`": [
         (OPEN, OPEN | {"propertyNames": {"maxLength": 1}}),
         (TUPLE, TUPLE | {"contains": TEXT}),
-        (OPEN, OPEN | {"if": {"required": ["a"]}, "then": {"required": ["b"]}}),
         (OPEN | NEWEST, OPEN | NEWEST | {"unevaluatedProperties": False}),
     ],
 }
@@ -109,6 +134,21 @@ def test_a_new_field_of_a_pydantic_model_gets_both_ways_out() -> None:
     (found,) = backward(order("forbid"), order("forbid", zip=(str, ...)))
     assert (found.path, found.remedy) == ("Order.address.zip", "Give the field a default.")
     assert '"additionalProperties": false' in backward(OPEN, OPEN | WITH_B)[0].remedy
+
+
+def test_a_harmless_change_that_is_refused_says_so() -> None:
+    state = enum.StrEnum("state", "paid sent")
+    old, new = (order("forbid", state=(each, ...)) for each in (state, state | None))
+    assert str(*backward(old, new)) == (
+        "Order.address.state has alternatives only in the new version. That is harmless, "
+        "but Confluent's rules refuse it. Keep the old form, or use the level NONE for this one version."
+    )
+
+
+@pytest.mark.parametrize(("draft", "expected"), [({}, "hazard"), (NEWEST, "no")])
+def test_null_is_a_default_only_in_older_drafts(draft: dict[str, str], expected: str) -> None:
+    old = draft | {"type": "object", "properties": {"a": TEXT | {"default": None}}}
+    assert verdict(backward(old, old | {"required": ["a"]})) == expected
 
 
 def test_a_lost_value_is_named() -> None:
