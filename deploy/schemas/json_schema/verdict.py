@@ -179,6 +179,9 @@ class Verdict:
     def _requirements(self, writer: Node, reader: Node) -> Iterator[Finding]:
         for name in reader.get("required", ()):
             is_declared = name in reader.get("properties", ())
+            is_new = name not in writer.get("properties", ())
+            if is_new and _property(writer, name) is _property(reader, name) is ANYTHING:
+                continue
             if is_declared and name not in writer.get("required", ()) and name not in reader.defaults:
                 yield self._say.required(name, has_default=False)
         for name, needed in reader.get("dependentRequired", {}).items():

@@ -32,6 +32,9 @@ CHANGES: dict[str, list[tuple[Any, Any]]] = {
     "Close an object": [(OPEN, CLOSED), (PARTLY_OPEN, CLOSED), (OPEN, PARTLY_OPEN)],
     "Make a property required": [(OPEN, OPEN | {"required": ["a"]})],
     "Make a property required that has a default": [(WITH_DEFAULT, WITH_DEFAULT | {"required": ["a"]})],
+    "Add a required property that allows any value to an open object": [
+        (OPEN, OPEN | {"properties": {"a": TEXT, "b": {}}, "required": ["b"]})
+    ],
     "Add a dependency between properties": [(OPEN, OPEN | {"dependencies": {"a": each}}) for each in (["b"], WITH_B)],
     "Allow `null`, or add another alternative to `anyOf`": [
         (TEXT, {"type": ["string", "null"]}),
