@@ -19,11 +19,12 @@ class ShareHeartbeatRequest:
     rack_id: str | None = None
     client_id: str = ""
     client_host: str = ""
+    needs_aliases: bool = False  # it must know its topics before its first partitions: see `topic_aliases.py`
 
 
 @dataclass(frozen=True, slots=True)
 class ShareHeartbeatResult:
-    """`assignment` is None if it has not changed since the member epoch of the request.
+    """`assignment` is None if it has not changed since the member epoch of the request, unless that `needs_aliases`.
 
     After UNKNOWN_MEMBER_ID or FENCED_MEMBER_EPOCH, the member must join again.
     """

@@ -235,6 +235,24 @@ CLIENT_CASES: Final = (
         test="test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later",
         evidence=Evidence.REPLAY,
     ),
+    ClientCase(
+        name="aliases-before-partitions",
+        library="librdkafka",
+        versions="2.15, 2.16",
+        file="broker/kafka/handlers/share_group_heartbeat.py",
+        what="A share consumer learns its topics before its first partitions, or its close() sometimes hangs.",
+        test="test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions",
+        evidence=Evidence.RESPONSE,
+    ),
+    ClientCase(
+        name="topic-of-alias",
+        library="librdkafka",
+        versions="2.15, 2.16",
+        file="broker/kafka/handlers/metadata.py",
+        what="The other half of `aliases-before-partitions`: asked for an alias, Metadata describes its topic.",
+        test="test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions",
+        evidence=Evidence.RESPONSE,
+    ),
     # --- brokers that fail ---
     ClientCase(
         name="wait-for-new-leader",

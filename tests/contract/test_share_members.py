@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
 from confluent_kafka import ShareConsumer
+from contract.share_consumers import accept, send, worker
 from harness.kafka_client import KafkaClient
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
@@ -88,6 +90,21 @@ def test_an_evicted_member_joins_again_and_a_healthy_one_outlasts_moved_time(
         klamm.group(name).evict()
         klamm.wait_until(is_member)
         assert was_removed()
+
+
+def test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions(
+    klamm: Kit, admin: Admin, name: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    klamm.topic(name, partitions=1)
+    with closing(worker(klamm.bootstrap_servers, name, {"debug": "cgrp"})) as consumer:
+        klamm.wait_until(lambda: bool(partition_counts(admin, name)))
+        send(klamm.bootstrap_servers, name, [1])
+        assert accept(consumer, 1) == [1]
+    log = capfd.readouterr().err
+    (assigned,) = set(re.findall(rf'new target assignment "{re.escape(name)}\((\S+?)\)', log))
+    looked_up = re.findall(r"not found for the assigned topic id: (\S+?)\.", log)
+    assert looked_up
+    assert assigned not in looked_up
 
 
 def test_kafkas_java_client_is_offered_a_result_for_each_feature(klamm_cluster: LocalCluster) -> None:

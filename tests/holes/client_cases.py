@@ -29,6 +29,8 @@ SWITCHES: Final = {
         "ErrorCode.REBALANCE_IN_PROGRESS, member.member_id",
     ),
     "leader-epoch-0": ("return replace(offset, leader_epoch=None)", "return offset"),
+    "aliases-before-partitions": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "topic-of-alias": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
     "wait-for-new-coordinator": ("await context.broker.lost_leaders.wait_for_successor(found)", "False"),
     "lost-heartbeat-response": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),

@@ -37,6 +37,7 @@ from .assignor import assign
 from .heartbeat_check import check_member
 from .records import ASSIGNMENT, GROUP, MEMBER, Assignment, ShareGroupState, ShareRecord, Subscription, encoded
 from .stored_partitions import StoredPartitions
+from .topic_aliases import INTERVAL_AFTER_ALIASES_MS, AliasedMembers, with_aliases
 
 logger = logging.getLogger(__name__)
 
@@ -82,6 +83,7 @@ class ShareGroup:
         self._pace = pace
         self._pending = PendingAppends[_Change]()
         self._deadlines = MemberDeadlines()
+        self._aliases = AliasedMembers()
         self._target: Mapping[str, Partitions] = {
             member_id: state.assignment_of(member_id).partitions for member_id in state.subscriptions
         }
@@ -135,15 +137,24 @@ class ShareGroup:
         else:
             appends = []
             self._take_up(change)
-        is_news = assignment.member_epoch != request.member_epoch or request.subscribed_topic_names is not None
-        result = ShareHeartbeatResult(
-            ErrorCode.NONE,
-            member_id=member_id,
-            member_epoch=assignment.member_epoch,
-            heartbeat_interval_ms=self._interval_ms(change, subscription),
-            assignment=assignment.partitions if is_news else None,
-        )
+        result = self._result(request, assignment, self._interval_ms(change, subscription))
         return self._pending.then(appends, ticket, result, ShareHeartbeatResult)
+
+    def _result(self, request: ShareHeartbeatRequest, assignment: Assignment, interval_ms: int) -> ShareHeartbeatResult:
+        epoch, _, partitions = assignment
+        is_news = epoch != request.member_epoch or request.subscribed_topic_names is not None
+        if request.needs_aliases:
+            is_news = True  # its last response may have had aliases
+            before = self._state.assignment_of(request.member_id).partitions  # the change is not appended yet
+            if self._aliases.decide(request, before, partitions):
+                partitions, interval_ms = with_aliases(partitions), INTERVAL_AFTER_ALIASES_MS
+        return ShareHeartbeatResult(
+            ErrorCode.NONE,
+            member_id=request.member_id,
+            member_epoch=epoch,
+            heartbeat_interval_ms=interval_ms,
+            assignment=partitions if is_news else None,
+        )
 
     def _subscription(self, request: ShareHeartbeatRequest) -> Subscription:
         known = self._state.subscriptions.get(request.member_id) or Subscription(None, "", "", ())
@@ -195,6 +206,7 @@ class ShareGroup:
 
     def _remove(self, member_ids: Collection[str], now_ms: int) -> Effects:
         """Removes members. The next heartbeat reassigns their partitions."""
+        self._aliases.keep_only(self._state.subscriptions)
         records = [*self._state.removal(member_ids), self._state.next_epoch()]
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if member_ids else []
 

@@ -28,6 +28,8 @@ from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerId, TopicId
+from ...groups.share.topic_aliases import resolve_alias
+from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 from .shared.authorized_operations import ALL, NOT_ASKED, operations_of
@@ -52,7 +54,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         return await _response(request, context, image, sorted(visible), ())
     if context.api_version < 12 and any(topic.name is None or get(topic, "topic_id", None) for topic in asked):
         return _refused(request, context)
-    ids = dict.fromkeys(found for topic in asked if (found := topic_id(get(topic, "topic_id", None))) is not None)
+    ids = dict.fromkeys(found for topic in asked if (found := _id_of(topic, context)) is not None)
     if ids:
         image = admin.image()
         known = {wanted: name for wanted in ids if (name := image.topic_names.get(wanted)) is not None}
@@ -87,15 +89,24 @@ def _lost_leader(asked: Sequence[Any], context: RequestContext) -> BrokerId | No
     if not lost:
         return None
     image = context.broker.image()
-    topics = (image.topics.get(_name_of(each, image)) for each in asked)
+    topics = (image.topics.get(_name_of(each, context)) for each in asked)
     leaders = (partition.leader for topic in topics if topic for partition in topic.partitions)
     return next((leader for leader in leaders if leader in lost), None)
 
 
-def _name_of(asked: Any, image: MetadataImage) -> str:
-    """The name of a topic that a client asks for, or "" if there is no topic with this id."""
+def _id_of(asked: Any, context: RequestContext) -> TopicId | None:
+    """The id of a topic that a client asks for, or None if it asks by name."""
     wanted = topic_id(get(asked, "topic_id", None))
-    return asked.name or "" if wanted is None else image.topic_names.get(wanted, "")
+    # client case: topic-of-alias
+    if wanted is not None and context.library is ClientLibrary.LIBRDKAFKA:
+        return resolve_alias(wanted, context.broker.image().topic_names)
+    return wanted
+
+
+def _name_of(asked: Any, context: RequestContext) -> str:
+    """The name of a topic that a client asks for, or "" if there is no topic with this id."""
+    wanted = _id_of(asked, context)
+    return asked.name or "" if wanted is None else context.broker.image().topic_names.get(wanted, "")
 
 
 def _visible(context: RequestContext, names: Collection[str], *, audited: bool = True) -> Collection[str]:

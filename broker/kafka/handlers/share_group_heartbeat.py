@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import Any
 
 from ...groups.share_request import ShareHeartbeatRequest
+from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from .shared.group_partitions import assignment_by_id
@@ -26,6 +27,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
             rack_id=request.rack_id,
             client_id=context.client_id,
             client_host=context.client_host,
+            # client case: aliases-before-partitions
+            needs_aliases=context.library is ClientLibrary.LIBRDKAFKA,
         )
     )
     return context.schema.ShareGroupHeartbeatResponse(
