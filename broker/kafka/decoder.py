@@ -18,7 +18,11 @@ from ...proto.errors import ErrorCode
 from ...proto.kafka_types import Buffer, ClientLimit, WireError, WireReader
 
 Read = Callable[[WireReader], Any]
+Assign = Callable[[object, Any], None]
+"""Fills one slot of a dataclass. The `__init__` of a frozen one would take as long as all the decoding."""
 
+_new: Final[Callable[[type], object]] = object.__new__
+_MILLISECOND: Final = timedelta(milliseconds=1)
 _PRIMITIVES: Final[dict[str, Read]] = {
     "bool": WireReader.boolean,
     "int8": WireReader.int8,
@@ -31,7 +35,7 @@ _PRIMITIVES: Final[dict[str, Read]] = {
     "string": WireReader.string,
     "bytes": WireReader.byte_string,
     "records": WireReader.byte_string,
-    "timedelta_i32": lambda reader: timedelta(milliseconds=reader.int32()),
+    "timedelta_i32": lambda reader: _MILLISECOND * reader.int32(),
     "timedelta_i64": lambda reader: _long_time(reader.int64()),
     # Only responses have these two. A broker of a test cluster reads its own.
     "error_code": lambda reader: ErrorCode.of(reader.int16()),
@@ -57,31 +61,34 @@ def decode(kind: type, buffer: Buffer, position: int = 0, client_limit: ClientLi
 @cache
 def _entity_reader(kind: type) -> Read:
     flexible: bool = kind.__flexible__  # type: ignore[attr-defined]
-    plain: list[tuple[str, Read]] = []
-    tagged: dict[int, tuple[str, Read]] = {}
-    defaults: dict[str, Any] = {}
+    plain: list[tuple[Assign, Read]] = []
+    tagged: dict[int, tuple[Assign, Read]] = {}
+    defaults: list[tuple[Assign, Any]] = []
     for field in dataclasses.fields(kind):
         tag = field.metadata.get("tag")
-        entry = field.name, _field_reader(field)
+        assign: Assign = getattr(kind, field.name).__set__
         if tag is None:
-            plain.append(entry)
+            plain.append((assign, _field_reader(field)))
         else:
-            tagged[tag] = entry
-            defaults[field.name] = field.default
+            tagged[tag] = assign, _field_reader(field)
+            defaults.append((assign, field.default))
 
     def read(reader: WireReader) -> Any:
-        values = {name: read_field(reader) for name, read_field in plain}
-        if flexible:
-            if tagged:
-                _read_tags(reader, tagged, values)
-                return kind(**{**defaults, **values})
+        entity = _new(kind)
+        for assign, read_field in plain:
+            assign(entity, read_field(reader))
+        if flexible and tagged:
+            for assign, default in defaults:
+                assign(entity, default)
+            _read_tags(reader, tagged, entity)
+        elif flexible:
             reader.skip_tags()
-        return kind(**values)
+        return entity
 
     return read
 
 
-def _read_tags(reader: WireReader, tagged: dict[int, tuple[str, Read]], values: dict[str, Any]) -> None:
+def _read_tags(reader: WireReader, tagged: dict[int, tuple[Assign, Read]], entity: object) -> None:
     for _ in range(reader.tag_count()):
         tag, size = reader.uvarint(), reader.uvarint()
         entry = tagged.get(tag)
@@ -89,7 +96,8 @@ def _read_tags(reader: WireReader, tagged: dict[int, tuple[str, Read]], values: 
             reader.view(size)
             continue
         end = reader.position + size
-        values[entry[0]] = entry[1](reader)
+        assign, read_field = entry
+        assign(entity, read_field(reader))
         if reader.position != end:
             raise WireError(f"tagged field {tag} does not have the {size} bytes that it says")
 
