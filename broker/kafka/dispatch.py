@@ -65,7 +65,7 @@ class Responder(Protocol):
 
 
 class _Header:
-    """The decoded header of the previous request, with its bytes except for the correlation id."""
+    """The decoded header of an earlier request, with its bytes except for the correlation id."""
 
     __slots__ = ("context", "key_and_version", "position", "rest", "route")
 
@@ -77,6 +77,9 @@ class _Header:
         self.route = route
         self.context = context
         self.position = position  # where the body begins
+
+    def begins(self, frame: bytearray) -> bool:
+        return frame.startswith(self.key_and_version) and frame.startswith(self.rest, HEADER_SIZE)
 
 
 class Dispatcher:
@@ -91,6 +94,7 @@ class Dispatcher:
         "_broker",
         "_client_host",
         "_connection_id",
+        "_earlier_header",
         "_last_header",
         "_library",
         "_listener_name",
@@ -116,6 +120,7 @@ class Dispatcher:
         self._client_host = f"/{address}"
         self.opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None
+        self._earlier_header: _Header | None = None  # the last one that was different
         self._library = ClientLibrary.OTHER
         self.software = ""
         self._begun = BegunTransaction()
@@ -130,7 +135,7 @@ class Dispatcher:
     def logged_in(self, user: str) -> None:
         """Serves further requests as this user, with nothing that was remembered for the previous identity."""
         self.client = ClientIdentity(f"User:{user}", self.client.host)
-        self._last_header = None
+        self._last_header = self._earlier_header = None
 
     def dispatch(self, frame: bytearray, connection: Responder) -> None:
         """Serves one request, and gives its response to `connection`.
@@ -140,10 +145,9 @@ class Dispatcher:
         if len(frame) < HEADER_SIZE:
             raise WireError(f"a request of {len(frame)} bytes has no header")
         key, version, correlation_id = HEADER.unpack_from(frame)
-        last = self._last_header
-        # Most requests begin with the same bytes as the one before, except for the correlation id.
-        if last is not None and frame.startswith(last.key_and_version) and frame.startswith(last.rest, HEADER_SIZE):
-            route, context, position = last.route, last.context, last.position
+        known = self._known_header(frame)
+        if known is not None:
+            route, context, position = known.route, known.context, known.position
         else:
             try:
                 found = _find_route_or_respond(self._routes.find, key, version, correlation_id, connection)
@@ -195,6 +199,17 @@ class Dispatcher:
 
     # --- the steps -------------------------------------------------------------------------------------------
 
+    def _known_header(self, frame: bytearray) -> _Header | None:
+        """Most clients repeat one kind of request, or alternate between two, such as a fetch and an acknowledgement."""
+        last, earlier = self._last_header, self._earlier_header
+        if last is None or last.begins(frame):
+            return last
+        if earlier is None or not earlier.begins(frame):
+            return None
+        self._last_header, self._earlier_header = earlier, last
+        self.client_id = earlier.context.client_id[:NAME_LENGTH_MAX]
+        return earlier
+
     def _warn_of_old_version(self, frame: bytearray, api: Api, version: int) -> None:
         client_id = WireReader(frame, HEADER_SIZE).nullable_string() or ""
         broker = self._broker
@@ -222,6 +237,7 @@ class Dispatcher:
         position = body.position
         if position <= _KNOWN_HEADER_BYTES_MAX:
             rest = bytes(frame[HEADER_SIZE:position])
+            self._earlier_header = self._last_header
             self._last_header = _Header(bytes(frame[:4]), rest, route, context, position)
         return context, position
 
@@ -233,6 +249,7 @@ class Dispatcher:
         if route.api.key == API_VERSIONS_KEY:
             self._library = library_of(request, route.version)
             self.software = software_of(request)
+            self._earlier_header = None  # its context does not know the library
         return route.handle(request, context)
 
     def _deliver(

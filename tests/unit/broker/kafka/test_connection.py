@@ -255,6 +255,26 @@ def test_what_is_no_request_closes_its_connection_alone(frame: bytes, caplog: py
     assert not any(record.exc_info for record in caplog.records)
 
 
+def test_alternating_requests_keep_their_contexts_until_the_client_names_its_library() -> None:
+    seen = []
+
+    def handle(request: Any, context: Any) -> Any:
+        seen.append(context)
+        return context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+
+    async def test(served: Serving) -> None:
+        async with served.client() as client:
+            for version in (3, 4, 3, 4):
+                await client.call("heartbeat", version, group_id="g", generation_id=1, member_id="m")
+            await client.call("api_versions", 3, client_software_name="kcat", client_software_version="1")
+            await client.call("heartbeat", 4, group_id="g", generation_id=1, member_id="m")
+
+    with handlers(heartbeat=handle):
+        run(test)
+    assert [(each.api_version, each.software) for each in seen] == [(3, ""), (4, "")] * 2 + [(4, "kcat 1")]
+    assert len(set(map(id, seen))) == 3
+
+
 def test_headers_may_have_no_client_id_or_tagged_fields() -> None:
     seen = []
 
