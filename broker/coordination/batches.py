@@ -10,7 +10,7 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ...proto.errors import CorruptRecordError
 from ...proto.identifiers import Offset, ProducerEpoch, ProducerId
@@ -21,7 +21,6 @@ from .replay import LogRecord, TransactionalRecord
 
 if TYPE_CHECKING:
     from ...proto.records.batch import Buffer, RecordBatchHeader
-    from ...proto.records.codec import DecodedRecord
 
 logger = logging.getLogger(__name__)
 
@@ -53,16 +52,15 @@ def batch_size_bytes(records: Sequence[StateRecord]) -> int:
 
 def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
     """One uncompressed record batch."""
-    from ...proto.records.codec import NO_HEADERS, build_batch, new_builder, set_producer
-
-    builder = new_builder(batch_size_bytes(records))
+    codec = _codec()
+    builder = codec.new_builder(batch_size_bytes(records))
     for index, record in enumerate(records):
-        builder.append(index, wall_ms, record.key, record.value, NO_HEADERS)
-    batch = build_batch(builder, 0)
+        builder.append(index, wall_ms, record.key, record.value, codec.NO_HEADERS)
+    batch = codec.build_batch(builder, 0)
     if producer is not None:
         if producer.is_transactional:
             batch[_ATTRIBUTES_OFFSET] |= TRANSACTIONAL_FLAG
-        set_producer(batch, producer.producer_id, producer.producer_epoch, producer.base_sequence)
+        codec.set_producer(batch, producer.producer_id, producer.producer_epoch, producer.base_sequence)
     return bytes(batch)
 
 
@@ -94,11 +92,11 @@ def batches_to_replay(data: Buffer, writing: set[int]) -> tuple[list[int], Offse
 
 
 @cache
-def _codec() -> tuple[Callable[[], tuple[type[Exception], ...]], Callable[[bytes], Iterator[DecodedRecord]]]:
-    """An import statement for each batch would take a quarter of the time that a long log needs."""
-    from ...proto.records.codec import decode_errors, read_batch
+def _codec() -> Any:
+    """The module. An import statement for each batch would take a quarter of the time that a long log needs."""
+    from ...proto.records import codec
 
-    return decode_errors, read_batch
+    return codec
 
 
 def decode_batch(
@@ -114,21 +112,21 @@ def decode_batch(
         if marker is not None and header.last_offset >= from_offset:
             yield marker
         return
-    decode_errors, read_batch = _codec()
+    codec = _codec()
     make: Callable[..., LogRecord] = LogRecord
     if header.is_transactional:
         producer_id, producer_epoch = ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch)
         make = partial(TransactionalRecord, producer_id=producer_id, producer_epoch=producer_epoch)
     records: list[LogRecord] = []
     try:
-        for record in read_batch(batch):
+        for record in codec.read_batch(batch):
             if record.offset < from_offset or record.key is None:
                 continue
             records.append(make(Offset(record.offset), record.key, record.value, written_ms=record.timestamp))
             if len(records) == _RECORDS_AT_ONCE:
                 yield records
                 records = []
-    except decode_errors() as error:
+    except codec.decode_errors() as error:
         logger.error("state_batch_unreadable offset=%d error=%s", header.base_offset, error)
     if records:
         yield records

@@ -1,7 +1,7 @@
 """The log of a coordinator upon this broker's own replicas.
 
 Every append is made under the coordinator's leader epoch, so it succeeds only while this very leadership lasts (rule
-21). Reading is cut into time slices of a few milliseconds, so that a long log holds up nobody else.
+21).
 """
 
 from __future__ import annotations
@@ -9,12 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence
-from typing import Final
 
 from ...cluster.clock import Clock
-from ...proto.errors import ErrorCode, KafkaStorageError
+from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
-from ...proto.records.batch import parse_header
 from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.deadline_timer import DeadlineTimer
 from ..replication.leader_replica import LeaderReplica
@@ -23,14 +21,13 @@ from ..replication.partition_request import ACKS_ALL, PartitionProduce, ProduceO
 from ..replication.purgatory import WaitingProduce
 from ..replication.replica_manager import ReplicaManager
 from ..replication.transactions.verification import ProducerTransaction
-from .batches import Producer, batches_to_replay, decode_batch, encode_batch
+from .batches import Producer, encode_batch
 from .effects import StateRecord
 from .replay import LogRecord
+from .replica_read import read_replica
 from .state_log import Appended, NotCoordinatingError, StateLog
 
 logger = logging.getLogger(__name__)
-
-_SLICE_MS: Final = 5
 
 
 class ReplicaStateLog:
@@ -81,6 +78,12 @@ class ReplicaStateLog:
             return None
         return replica, replica.leader
 
+    def _led_replica(self) -> Partition:
+        led = self._led()
+        if led is None:
+            raise NotCoordinatingError
+        return led[0]
+
     def leads(self) -> bool:
         return self._led() is not None
 
@@ -89,10 +92,7 @@ class ReplicaStateLog:
         return Offset(0) if led is None else led[0].high_watermark
 
     def log_end_offset(self) -> Offset:
-        led = self._led()
-        if led is None:
-            raise NotCoordinatingError
-        return led[0].log.log_end_offset
+        return self._led_replica().log.log_end_offset
 
     # --- writing ---
 
@@ -170,38 +170,8 @@ class ReplicaStateLog:
 
     # --- reading ---
 
-    async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
-        led = self._led()
-        if led is None:
-            raise NotCoordinatingError
-        offset, writing = led[0].log.log_start_offset, set[int]()
-        while True:
-            led = self._led()
-            if led is None:
-                raise NotCoordinatingError
-            # One slice for many batches: most of them hold only a record or two.
-            slice_ends_ms = self._clock.monotonic_ms() + _SLICE_MS
-            log = led[0].log
-            if offset >= log.log_end_offset:
-                return
-            try:
-                data = log.read(offset, max_bytes=slice_bytes, end_offset=log.log_end_offset, min_one_batch=True)
-            except KafkaStorageError as error:
-                led[0].suspend(error)  # another replica may be able to read what this one cannot (rule 27)
-                raise
-            if not data:
-                raise KafkaStorageError(f"{self}: nothing to read at offset {offset} of {log.log_end_offset}")
-            positions, end_offset = batches_to_replay(data, writing)
-            for position in positions:
-                header = parse_header(data, position)
-                if header.record_count:  # compaction may have emptied the batch
-                    for piece in decode_batch(data[position : position + header.size_bytes], header, offset):
-                        yield piece
-                        if self._clock.monotonic_ms() >= slice_ends_ms:
-                            await asyncio.sleep(0)
-                            slice_ends_ms = self._clock.monotonic_ms() + _SLICE_MS
-            offset = max(offset, end_offset)
-            await asyncio.sleep(0)
+    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
+        return read_replica(self._led_replica, self._clock, slice_bytes)
 
 
 def _hand_on(done: asyncio.Future[list[ProduceOutcome]], outcome: asyncio.Future[ErrorCode]) -> None:

@@ -8,7 +8,6 @@ end. Followers read everything, with `PartitionLog.read`.
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from ...proto.identifiers import Offset
@@ -34,13 +33,16 @@ def read_for_consumer(
 
     :raises KafkaError, LargeBatchError: as `PartitionLog.view`.
     """
-    read = partial(
-        log.view,
-        max_bytes=max_bytes,
-        end_offset=end_offset,
-        min_one_batch=min_one_batch,
-        large_bytes_max=large_bytes_max,
-    )
+
+    def read(start: Offset) -> Buffer:
+        return log.view(
+            start,
+            max_bytes=max_bytes,
+            end_offset=end_offset,
+            min_one_batch=min_one_batch,
+            large_bytes_max=large_bytes_max,
+        )
+
     data = read(offset)
     if not log.offset_gaps.allowed:
         return data  # only compaction makes such batches
