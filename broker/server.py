@@ -579,7 +579,9 @@ class BrokerServer:
     def _build_lender(self, ask_broker: AskBroker, commands: AdminCommands) -> None:
         self._lender = LocalLender(
             replicas=self._replica_manager,
-            store=CoordinatorStore(self._groups.coordinator_of, ask_broker, self._clock),
+            store=CoordinatorStore(
+                self._groups.coordinator_of, ask_broker, self._groups.write_share_state, self._clock
+            ),
             forwarder=self._forwarder,
             submit=commands.submit,
             settings=self._groups.settings.of,

@@ -28,19 +28,20 @@ _REFUSED_WAIT_MS: Final = 100
 class ClientShares:
     """Has the methods of `LocalLender` and `LocalBorrower` that clients may call."""
 
-    __slots__ = ("_client", "_image", "_lender", "_partitions")
+    __slots__ = ("_client", "_image", "_is_free", "_lender", "_partitions")
 
     def __init__(
         self, lender: LocalLender, client: Client, partitions: ClientPartitions, image: Callable[[], MetadataImage]
     ) -> None:
         self._lender = lender
         self._client = client
+        self._is_free = client.is_free
         self._partitions = partitions
         self._image = image
 
     def group_error(self, group_id: str) -> ErrorCode:
         """GROUP_AUTHORIZATION_FAILED, or NONE if the client may be a member. Ask at each request."""
-        return self._client.group_error(Operation.READ, group_id)
+        return ErrorCode.NONE if self._is_free else self._client.group_error(Operation.READ, group_id)
 
     def open(self, group_id: str, member_id: str) -> LocalBorrower | ErrorCode:
         """See `Lender.open`."""
@@ -49,7 +50,7 @@ class ClientShares:
     def unreadable(self, partitions: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
         """Those of the partitions that the client may not read. A topic that this broker does not know has no name to
         check, and no records."""
-        if self._client.is_free:
+        if self._is_free:
             return set()
         names, may_read = self._image().topic_names, self._partitions.may_read
         return {each for each in partitions if each.topic_id in names and not may_read(names[each.topic_id])}
@@ -58,12 +59,14 @@ class ClientShares:
         self, borrower: LocalBorrower, partitions: Collection[TopicIdPartition], limits: FetchLimits
     ) -> list[Acquisition]:
         """See `LocalBorrower.acquire_from`."""
+        if self._is_free:
+            return await borrower.acquire_from(partitions, limits)
         refused = self.unreadable(partitions)
         readable = [each for each in partitions if each not in refused] if refused else partitions
         if refused and not readable:
             limits = limits._replace(max_wait_ms=min(limits.max_wait_ms, _REFUSED_WAIT_MS))
         got = await borrower.acquire_from(readable, limits)
-        if got and not self._client.is_free:
+        if got:
             lent = [each.partition for each in got]
             revoked = set(lent) if self.group_error(borrower.group_id) else self.unreadable(lent)
             borrower.give_back([each for each in got if each.partition in revoked])
@@ -76,5 +79,7 @@ class ClientShares:
     ) -> dict[TopicIdPartition, ErrorCode]:
         """See `Borrower.acknowledge`."""
         refused = self.unreadable(acknowledgements)
+        if not refused:
+            return await borrower.acknowledge(acknowledgements)
         allowed = {partition: each for partition, each in acknowledgements.items() if partition not in refused}
         return await borrower.acknowledge(allowed) | dict.fromkeys(sorted(refused), _TOPIC)

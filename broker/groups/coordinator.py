@@ -56,6 +56,7 @@ from .share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHear
 
 if TYPE_CHECKING:
     from ..shares.state_requests import AskBroker
+    from ..shares.stored_state import EncodedWrite
     from . import serving, streams_lookup
     from .committed_offsets import OffsetsOfGroup
     from .group import Group
@@ -252,6 +253,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         """What the leaders of share partitions may ask."""
         leaders = serving.PartitionLeaders(lambda: self._image, self._ask_broker)
         return serving.StateKeeper(self._shard_of_group, leaders, self._refresh)
+
+    def write_share_state(self, group_id: str, writes: Sequence[EncodedWrite]) -> Awaitable[list[ErrorCode]]:
+        """See `StateKeeper.write`."""
+        return self.share_state.write(group_id, writes)
 
     @cached_property
     def share_offsets(self) -> serving.OffsetAdmin:

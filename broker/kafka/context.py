@@ -106,13 +106,16 @@ class RequestContext(ClientView):
     listener: str = KAFKA_LISTENER  # its name: clients are told the addresses that brokers have under it
     library: ClientLibrary = ClientLibrary.OTHER
     begun: BegunTransaction = field(default_factory=BegunTransaction)  # one for all requests of a connection
+    _shares: ClientShares | None = field(init=False, default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         self.called = self.client_id
 
     @property
     def shares(self) -> ClientShares:
-        return ClientShares(self.broker.lender, self.rights, self.partitions, self.broker.image)
+        if self._shares is None:
+            self._shares = ClientShares(self.broker.lender, self.rights, self.partitions, self.broker.image)
+        return self._shares
 
     @property
     def connection(self) -> ClientConnection:

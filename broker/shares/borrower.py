@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from ...cluster.group_settings import GroupSettings
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
+    from .state_writer import StateWriter
 
 
 class LenderOfMembers(Protocol):
@@ -24,6 +25,7 @@ class LenderOfMembers(Protocol):
 
     clock: Clock
     settings: Callable[[str], GroupSettings]
+    writer: StateWriter
 
     def leading(self, name: TopicIdPartition) -> tuple[Partition, LeaderReplica] | ErrorCode: ...
 
@@ -106,11 +108,14 @@ class LocalBorrower:
         try:
             return await wait.future
         except asyncio.CancelledError:
-            if self._wait is wait:
-                self._finish(wait, [])
-            elif not wait.future.cancelled():
-                self.give_back(wait.future.result())
+            self._abandon(wait)
             raise
+
+    def _abandon(self, wait: Wait) -> None:
+        if self._wait is wait:
+            self._finish(wait, [])
+        elif not wait.future.cancelled():
+            self.give_back(wait.future.result())
 
     def retry(self, *, is_last_try: bool = False) -> None:
         """Ends the wait if there is something for this member now."""
@@ -204,6 +209,8 @@ class LocalBorrower:
         """See `Borrower`. After REQUEST_TIMED_OUT they have been applied, and may still be stored."""
         self._active_ms = self._lender.clock.monotonic_ms()
         outcomes = {name: self._acknowledge(name, each) for name, each in acknowledgements.items()}
+        if all(len(led.borrowers) == 1 for led in self._attached.values()):  # no other member could share the write
+            self._lender.writer.begin(self.group_id)
         return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
 
     def _acknowledge(

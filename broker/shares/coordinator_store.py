@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from ...cluster.clock import Clock
@@ -13,7 +13,7 @@ from ...proto.identifiers import BrokerId, LeaderEpoch, TopicIdPartition
 from ...proto.share_state_pb2 import SharePartitionResponse, ShareStateRequest
 from .snapshot_codec import decode_snapshot, encode_snapshot
 from .state_requests import AskBroker, answers_of, partition_request, requests_for
-from .stored_state import LoadedState, StateWrite
+from .stored_state import EncodedWrite, LoadedState, StateWrite
 
 logger = logging.getLogger(__name__)
 
@@ -27,14 +27,20 @@ _TRY_AGAIN: Final = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE}
 )
 
+WriteHere = Callable[[str, Sequence[EncodedWrite]], Awaitable[list[ErrorCode]]]
+"""Gives a group's writes to the coordinator on this broker. NOT_COORDINATOR if that does not have the group."""
+
 
 class CoordinatorStore:
     """Implements `StateStore`. Requests are idempotent, and are retried until a coordinator decides or time is up."""
 
-    def __init__(self, coordinator_of: Callable[[str], BrokerId | None], ask: AskBroker, clock: Clock) -> None:
+    def __init__(
+        self, coordinator_of: Callable[[str], BrokerId | None], ask: AskBroker, write_here: WriteHere, clock: Clock
+    ) -> None:
         """`coordinator_of` takes a group id, and returns None while the group has no coordinator."""
         self._coordinator_of = coordinator_of
         self._ask = ask
+        self._write_here = write_here
         self._clock = clock
 
     async def load(
@@ -49,10 +55,17 @@ class CoordinatorStore:
         return LoadedState(answer.state_epoch, decode_snapshot(answer.snapshot))
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        wanted = (
-            partition_request(partition, state_epoch=state_epoch, sequence=sequence, snapshot=encode_snapshot(snapshot))
+        encoded = [(each.partition, each.state_epoch, each.sequence, encode_snapshot(each.snapshot)) for each in writes]
+        # Each acknowledgement waits for a write. A request to this very broker would cost more than the append.
+        errors = await self._write_here(group_id, encoded)
+        return errors if _TRY_AGAIN.isdisjoint(errors) else await self._send(group_id, encoded)
+
+    async def _send(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
+        await asyncio.sleep(0)  # a write is started eagerly, and the timeout of a request needs a task
+        wanted = [
+            partition_request(partition, state_epoch=state_epoch, sequence=sequence, snapshot=snapshot)
             for partition, state_epoch, sequence, snapshot in writes
-        )
+        ]
         requests = requests_for(ShareStateRequest.WRITE, group_id, wanted)
         calls = (
             [await self._call(*requests)] if len(requests) == 1 else await asyncio.gather(*map(self._call, requests))

@@ -158,7 +158,7 @@ class LeasedState:
             self.core.dropped = 0
         self._write_began_ms = self._lender.clock.monotonic_ms()
         sequence, snapshot = found
-        snapshot = snapshot._replace(leader_epoch=leader.leader_epoch)
+        snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch)
         return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)
 
     def written(self, write: StateWrite, error: ErrorCode) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.features import has_share_groups
 from ...cluster.process.bounded_log import BoundedLog
+from ...cluster.process.eager_start import start_eagerly
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, TopicIdPartition
 from ...proto.transport.cancellation import end_tasks
@@ -77,7 +78,7 @@ class LocalLender:
         self.metadata_refresh = MetadataRefresh(image, submit)
         self.settings = settings
         self.clock = clock
-        self.writer = StateWriter(store, self.spawn)
+        self.writer = StateWriter(store, self._start)
         self.cut_batches = CutBatches()
         self.acknowledged: Counter[AcknowledgeType] = Counter()  # records, since the start
         self.expired_locks = 0  # records, since the start
@@ -219,8 +220,20 @@ class LocalLender:
         task.add_done_callback(self._task_ended)
         return task
 
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        try:
+            rest = start_eagerly(work)
+        except Exception as error:  # noqa: BLE001  # outermost, as if it had been a task
+            self._fail(error)
+        else:
+            if rest is not None:
+                self.spawn(rest)
+
     def _task_ended(self, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            logger.error("share_task_failed", exc_info=error)
-            self._on_fatal(error)
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
+        logger.error("share_task_failed", exc_info=error)
+        self._on_fatal(error)

@@ -68,8 +68,9 @@ class Loan:
         size_bytes = sum(map(len, batches))
         self.size_bytes += size_bytes
         self._left_bytes -= size_bytes
-        left = 0 if is_alone else self._demand.max_records - sum(last - first + 1 for first, last, _ in lent)
-        self._demand = self._demand._replace(max_records=left, has_company=True)
+        demand = self._demand
+        left = 0 if is_alone else demand.max_records - sum(last - first + 1 for first, last, _ in lent)
+        self._demand = Demand(demand.member_id, left, demand.is_strict, True, demand.holds_suspect)
         return batches
 
 

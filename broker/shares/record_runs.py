@@ -70,11 +70,11 @@ class RecordRuns:
         first_offset = max(first_offset, self.start_offset)
         if first_offset > last_offset:
             return []
-        low = bisect_left(self.runs, first_offset, key=_LAST_OFFSET)
-        high = bisect_left(self.runs, last_offset, low, key=_LAST_OFFSET)
         found = [
-            Run(max(first, first_offset), min(last, last_offset), status)
-            for first, last, status in self.runs[low : high + 1]
+            run
+            if first_offset <= run.first_offset and run.last_offset <= last_offset
+            else Run(max(run.first_offset, first_offset), min(run.last_offset, last_offset), run.status)
+            for run in self.runs[self._index_of(first_offset) : self._index_of(last_offset) + 1]
         ]
         if last_offset >= self.end_offset:
             found.append(Run(max(first_offset, self.end_offset), last_offset, UNDELIVERED))
@@ -104,9 +104,9 @@ class RecordRuns:
     def set(self, first_offset: int, last_offset: int, status: Status) -> None:
         """Gives these offsets a status. None of them may be below the start offset."""
         runs = self.runs
-        if last_offset >= self.end_offset:
-            self._replace(len(runs), len(runs), Run(self.end_offset, last_offset, UNDELIVERED))
-            self.end_offset = last_offset + 1
+        if first_offset > self.end_offset:
+            self._replace(len(runs), len(runs), Run(self.end_offset, first_offset - 1, UNDELIVERED))
+        self.end_offset = max(self.end_offset, last_offset + 1)
         low = self._split_at(first_offset)
         high = self._split_at(last_offset + 1)
         if low > 0 and runs[low - 1].status == status:
@@ -115,10 +115,11 @@ class RecordRuns:
         if high < len(runs) and runs[high].status == status:
             last_offset = runs[high].last_offset
             high += 1
-        self._replace(low, high, Run(first_offset, last_offset, status))
-        if runs[0].status == FINAL:
-            self.start_offset = runs[0].last_offset + 1
-            self._replace(0, 1)
+        if low == 0 and status == FINAL:
+            self.start_offset = last_offset + 1
+            self._replace(0, high)
+        else:
+            self._replace(low, high, Run(first_offset, last_offset, status))
 
     def truncate(self, end_offset: int) -> None:
         """Forgets all offsets from this one on."""
@@ -147,13 +148,13 @@ class RecordRuns:
     def _replace(self, low: int, high: int, *runs: Run) -> None:
         """Replaces the runs at `[low:high]` with these."""
         for run in self.runs[low:high]:
-            self.counts[run.status.state] -= run.size
+            self.counts[run.status.state] -= run.last_offset - run.first_offset + 1
             if listing := self._listing(run.status):
                 listed, key = listing
                 del listed[bisect_left(listed, key(run), key=key)]
         self.runs[low:high] = runs
         for run in runs:
-            self.counts[run.status.state] += run.size
+            self.counts[run.status.state] += run.last_offset - run.first_offset + 1
             if listing := self._listing(run.status):
                 insort(listing[0], run, key=listing[1])
 
@@ -163,9 +164,16 @@ class RecordRuns:
             return (self._paused, _BY_TIME) if status.due_ms > self._woken_ms else (self._awake, _BY_OFFSET)
         return (self._lent, _BY_OFFSET) if status.state is RecordState.ACQUIRED else None
 
+    def _index_of(self, offset: int) -> int:
+        """The index of the first run that does not end below this offset. Most changes are at one of the two ends."""
+        runs = self.runs
+        if not runs or offset > runs[-1].last_offset:
+            return len(runs)
+        return 0 if offset <= runs[0].last_offset else bisect_left(runs, offset, key=_LAST_OFFSET)
+
     def _split_at(self, offset: int) -> int:
         """Makes a run begin at this offset, and returns its index."""
-        index = bisect_left(self.runs, offset, key=_LAST_OFFSET)
+        index = self._index_of(offset)
         if index < len(self.runs) and self.runs[index].first_offset < offset:
             first_offset, last_offset, status = self.runs[index]
             self._replace(index, index + 1, Run(first_offset, offset - 1, status), Run(offset, last_offset, status))

@@ -158,7 +158,7 @@ class SharePartition:
     def is_lent_alone(self, lent: AcquiredRange) -> bool:
         """True if no other record may be added to the response with this range, which was just lent."""
         (run,) = self._records.between(lent.first_offset, lent.first_offset)
-        return self._goes_alone(run.status._replace(delivery_count=lent.delivery_count - 1))
+        return run.status.is_suspect or self._has_failed_often(lent.delivery_count - 1)
 
     def holds(self, member_id: str) -> bool:
         """True if any record is lent to the member."""
@@ -208,7 +208,10 @@ class SharePartition:
     def _goes_alone(self, status: Status) -> bool:
         """A record that has failed is lent alone, so that it cannot make others fail again. But records that were
         released once come back together, as clients expect, unless that would be their last attempt."""
-        return status.is_suspect or status.delivery_count >= min(2, max(self.rules.delivery_count_limit - 1, 1))
+        return status.is_suspect or self._has_failed_often(status.delivery_count)
+
+    def _has_failed_often(self, delivery_count: int) -> bool:
+        return delivery_count >= min(2, max(self.rules.delivery_count_limit - 1, 1))
 
     def _is_last_chance(self, status: Status, attempt: int) -> bool:
         """True for the last attempt of a suspect: a record whose previous delivery ended without an acknowledgement.

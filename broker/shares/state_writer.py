@@ -28,18 +28,28 @@ class ChangedPartition(Protocol):
 class StateWriter:
     """One for all groups of a broker."""
 
-    def __init__(self, store: StateStore, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
+    def __init__(self, store: StateStore, start: Callable[[Coroutine[Any, Any, None]], None]) -> None:
+        """`start` runs a coroutine up to its first wait, and the rest in a task."""
         self._store = store
-        self._spawn = spawn
-        self._changed: dict[str, dict[ChangedPartition, None]] = {}  # a group is here while its task runs
+        self._start = start
+        self._changed: dict[str, dict[ChangedPartition, None]] = {}  # a group is here until its last write has ended
+        self._due: set[str] = set()  # those whose first write has not begun
 
     def add(self, partition: ChangedPartition) -> None:
         """Stores its state soon, and tries again for as long as the outcome is unknown."""
         changed = self._changed.get(partition.group_id)
         if changed is None:
             changed = self._changed[partition.group_id] = {}
-            self._spawn(self._write_all(partition.group_id, changed))
+            self._due.add(partition.group_id)
+            asyncio.get_running_loop().call_soon(self.begin, partition.group_id)
         changed[partition] = None
+
+    def begin(self, group_id: str) -> None:
+        """Begins the group's write, unless one is in flight. Without this call, it waits for the other changes of the
+        event loop's current turn."""
+        if group_id in self._due:
+            self._due.remove(group_id)
+            self._start(self._write_all(group_id, self._changed[group_id]))
 
     async def _write_all(self, group_id: str, changed: dict[ChangedPartition, None]) -> None:
         try:

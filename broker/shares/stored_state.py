@@ -58,6 +58,10 @@ class StateWrite(NamedTuple):
     snapshot: Snapshot
 
 
+EncodedWrite = tuple[TopicIdPartition, int, int, bytes]
+"""A `StateWrite` with an encoded snapshot, as a coordinator takes it."""
+
+
 class StateStore(Protocol):
     """The coordinators, as a leader sees them. Each call ends in bounded time, and raises nothing.
 
@@ -72,7 +76,10 @@ class StateStore(Protocol):
         """The committed state, with a new state epoch that fences every earlier one."""
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        """One error code for each write; NONE once all in-sync replicas have it. It is safe to retry."""
+        """One error code for each write; NONE once all in-sync replicas have it. It is safe to retry.
+
+        It has no task of its own before its first wait (`start_eagerly`).
+        """
 
     async def check(self, group_id: str, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:
         """NONE if the state epoch still holds. Writes nothing."""

@@ -144,7 +144,7 @@ class OneBroker:
         )
         self.lender = LocalLender(
             replicas=self.replica_manager,
-            store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, clock),
+            store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, self.groups.write_share_state, clock),
             forwarder=Forwarder(BrokerId(1), lambda: self._seen, self.replica_manager, self.next_id),
             submit=lambda command, timeout_ms: self.context.admin.submit(command, timeout_ms),
             settings=self.groups.settings.of,

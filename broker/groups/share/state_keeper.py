@@ -16,6 +16,7 @@ from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionRespo
 from ...coordination.metadata_refresh import MetadataRefresh
 from ...shares.snapshot_codec import encode_snapshot
 from ...shares.state_requests import partition_of
+from ...shares.stored_state import EncodedWrite
 from ..modern.topics_view import TopicMetadata
 from ..shard import GroupShard
 from .group import ShareGroup
@@ -129,15 +130,13 @@ class StateKeeper:
             return SharePartitionResponse(error_code=error)
         return SharePartitionResponse(state_epoch=loaded.state_epoch, snapshot=loaded.state)
 
-    async def write(self, group_id: str, writes: Sequence[SharePartitionRequest]) -> list[ErrorCode]:
+    async def write(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
         """All in one append, as far as their size allows."""
         found = self.find(group_id)
         if isinstance(found, ErrorCode):
             return [found] * len(writes)
         shard, group = found
-        errors, changes = group.stored.written(
-            [(partition_of(each), each.state_epoch, each.sequence, each.snapshot) for each in writes]
-        )
+        errors, changes = group.stored.written(writes)
         # A leader relies on this answer to lend records. Without an append, a replaced coordinator could give it.
         error = await commit(shard, group.stored, changes) if changes else await confirmed(shard, group.stored)
         return [error] * len(writes) if error else errors

@@ -16,6 +16,7 @@ from ....proto.share_state_pb2 import (
 )
 from ...shares.leader_answers import LeaderAnswers
 from ...shares.snapshot_codec import check_snapshot
+from ...shares.state_requests import partition_of
 from ..coordinator import GroupCoordinator
 
 _Answer = Callable[[str, SharePartitionRequest], Awaitable[SharePartitionResponse]]
@@ -45,7 +46,8 @@ class StateService:
         if problem := _problem(request):
             return ShareStateResponse(problem=problem)
         if request.kind == ShareStateRequest.WRITE:
-            errors = await self._groups.share_state.write(request.group_id, request.partitions)
+            writes = [(partition_of(it), it.state_epoch, it.sequence, it.snapshot) for it in request.partitions]
+            errors = await self._groups.write_share_state(request.group_id, writes)
             return ShareStateResponse(partitions=[SharePartitionResponse(error_code=error) for error in errors])
         answer = self._answers.get(request.kind)
         if answer is None:

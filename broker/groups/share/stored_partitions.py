@@ -22,7 +22,7 @@ from ....proto.kafka_types import WireError
 from ...coordination.effects import StateRecord
 from ...coordination.replay import LogRecord
 from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, used_by
-from ...shares.stored_state import Snapshot
+from ...shares.stored_state import EncodedWrite, Snapshot
 from ..modern.topics_view import TopicMetadata
 from .stored_records import (
     KEY_PREFIX,
@@ -148,10 +148,8 @@ class StoredPartitions:
         holds = state_epoch == stored.state_epoch and state_epoch != NONE_ID
         return ErrorCode.NONE if holds else ErrorCode.FENCED_STATE_EPOCH
 
-    def written(
-        self, writes: Iterable[tuple[TopicIdPartition, int, int, bytes]]
-    ) -> tuple[list[ErrorCode], dict[TopicIdPartition, StoredPartition]]:
-        """The error of each write (partition, state epoch, sequence, snapshot), and what they change together."""
+    def written(self, writes: Iterable[EncodedWrite]) -> tuple[list[ErrorCode], Changes]:
+        """The error of each write, and what they change together."""
         errors: list[ErrorCode] = []
         changes: dict[TopicIdPartition, StoredPartition] = {}
         for partition, state_epoch, sequence, snapshot in writes:
@@ -160,7 +158,9 @@ class StoredPartitions:
                 last = changes.get(partition) or self.partitions[partition]
                 if sequence > last.sequence:
                     is_at_latest = last.is_at_latest and _has_same_records(last.state, snapshot)
-                    changes[partition] = last._replace(state=snapshot, sequence=sequence, is_at_latest=is_at_latest)
+                    changes[partition] = StoredPartition(
+                        snapshot, last.partition_count, last.leader_epoch, state_epoch, sequence, is_at_latest
+                    )
         return errors, changes
 
     # --- operators ---

@@ -5,19 +5,25 @@ Versions 1 and 2. 2 can renew locks, and says how long they last (KIP-1222). Ver
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import Any, Final
 
+from ....cluster.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ..context import RequestContext
-from .shared.share_requests import Errors, Refusal, ShareResponse, acknowledge, partition_of, refusal_of, resume_session
+from .shared.share_requests import Errors, Refusal, ShareResponse, acknowledge, refusal_of, resume_session
 from .shared.share_sessions import INITIAL_EPOCH
 
 _LOCK_DURATION: Final = 2
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+def handle(request: Any, context: RequestContext) -> bytes | Awaitable[bytes]:
     """Responds when the outcome is stored."""
+    return start_eagerly(_serve(request, context))
+
+
+async def _serve(request: Any, context: RequestContext) -> bytes:
     if (refusal := refusal_of(request, context)) is not None:
         return _response(context, {}, refusal=refusal)
     if request.share_session_epoch == INITIAL_EPOCH:
@@ -26,18 +32,16 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     session = resume_session(request, context)
     if isinstance(session, ErrorCode):
         return _response(context, {}, refusal=Refusal(session))
-    named = (partition_of(topic, each.partition_index) for topic in request.topics for each in topic.partitions)
-    errors = dict.fromkeys(named, ErrorCode.NONE) | await acknowledge(request, session, context)
+    errors = await acknowledge(request, session, context, names_all=True)
     return _response(context, errors, session.borrower.lock_duration_ms)
 
 
 def _response(context: RequestContext, errors: Errors, lock_ms: int = 0, refusal: Refusal | None = None) -> bytes:
-    response = ShareResponse(context, refusal)
-    if context.api_version >= _LOCK_DURATION:
-        response.out.int32(lock_ms)
+    response = ShareResponse(context, refusal, lock_ms if context.api_version >= _LOCK_DURATION else None)
 
     def write(partition: TopicIdPartition) -> None:
-        response.error(errors[partition])
-        response.current_leader(partition, errors[partition])
+        error = errors[partition]
+        response.error(error)
+        response.current_leader(partition, error)
 
     return response.finish(errors, write)

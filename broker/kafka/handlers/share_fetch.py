@@ -10,11 +10,12 @@ partition that it removes from its session, as in Kafka, so that a new assignmen
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
+from ....cluster.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ...access.partitions import limit_wait
@@ -29,8 +30,12 @@ _MS: Final = timedelta(milliseconds=1)
 _RANGE: Final = struct.Struct(">qqhb")  # it ends with the number of its tagged fields
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+def handle(request: Any, context: RequestContext) -> bytes | Awaitable[bytes]:
     """Responds when the acknowledgements are stored, and there are records or the wait has ended."""
+    return start_eagerly(_serve(request, context))
+
+
+async def _serve(request: Any, context: RequestContext) -> bytes:
     session = refusal_of(request, context) or _invalid(request) or _session(request, context)
     if isinstance(session, Refusal):
         return _response(context, (), (), {}, refusal=session)
@@ -73,9 +78,9 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
         return Refusal(found)
     else:
         session = found
-    added = (partition_of(topic, each.partition_index) for topic in request.topics for each in topic.partitions)
-    forgotten = (partition_of(topic, number) for topic in request.forgotten_topics_data for number in topic.partitions)
-    if not session.change(added, forgotten, context.entries_max):
+    added = [partition_of(topic, each.partition_index) for topic in request.topics for each in topic.partitions]
+    forgotten = [partition_of(topic, number) for topic in request.forgotten_topics_data for number in topic.partitions]
+    if (added or forgotten) and not session.change(added, forgotten, context.entries_max):
         session.borrower.close()
         return Refusal(ErrorCode.INVALID_REQUEST, "the share session has more partitions than the client may see")
     return session
@@ -108,8 +113,7 @@ def _response(
     lock_ms: int = 0,
     refusal: Refusal | None = None,
 ) -> bytes:
-    response = ShareResponse(context, refusal)
-    response.out.int32(lock_ms)
+    response = ShareResponse(context, refusal, lock_ms)
     acquired = {each.partition: each for each in got}
 
     def write(partition: TopicIdPartition) -> None:
@@ -120,7 +124,7 @@ def _response(
         response.current_leader(partition, error, acknowledge_error)
         response.out.records(batches)
         response.out.count(len(ranges))
-        for each in ranges:
-            response.out.pack(_RANGE, *each, 0)
+        for first_offset, last_offset, delivery_count in ranges:
+            response.out.raw(_RANGE.pack(first_offset, last_offset, delivery_count, 0))
 
-    return response.finish(dict.fromkeys((*acquired, *errors, *named)), write)
+    return response.finish(dict.fromkeys([*acquired, *errors, *named]), write)

@@ -73,7 +73,7 @@ class ShareBroker(TransactionBroker):
 
         links.to = link_to  # type: ignore[method-assign]
         groups = super().new_groups(manager, ask_broker=partial(ask_over, links))
-        store = CoordinatorStore(groups.coordinator_of, partial(ask_over, links), self.clock)
+        store = CoordinatorStore(groups.coordinator_of, partial(ask_over, links), groups.write_share_state, self.clock)
         self.lender = LocalLender(
             replicas=manager,
             store=self.world.stored.watching(store),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Collection, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
@@ -18,6 +19,11 @@ MEMBER_ID_LENGTH_MAX: Final = 36
 """That of a UUID. Kafka takes no longer one."""
 _NO_TOPIC: Final = TopicId(int=0)
 _TYPES: Final = {int(each): each for each in AcknowledgeType if each is not AcknowledgeType.RETURN}
+_NONE: Final = ErrorCode.NONE
+_NO_THROTTLE_TIME: Final = bytes(4)
+_NO_ERROR: Final = bytes(3)  # the code 0, and null for the message
+_LEADER: Final = struct.Struct(">iib")  # id, epoch, and the number of tagged fields
+_NO_LEADER: Final = _LEADER.pack(NONE_ID, NONE_ID, 0)
 
 Errors = dict[TopicIdPartition, ErrorCode]
 
@@ -52,17 +58,25 @@ def partition_of(topic: Any, number: int) -> TopicIdPartition:
     return TopicIdPartition(topic.topic_id or _NO_TOPIC, number)
 
 
-async def acknowledge(request: Any, session: ShareSession, context: RequestContext) -> Errors:
-    """The outcome for each partition with acknowledgements, once they are stored. Closes the session if asked to."""
+async def acknowledge(
+    request: Any, session: ShareSession, context: RequestContext, *, names_all: bool = False
+) -> Errors:
+    """The outcome for each partition with acknowledgements, or with `names_all` for each of the request, once they are
+    stored. Closes the session if asked to."""
     batches: dict[TopicIdPartition, list[Any]] = {}
     for topic in request.topics:
         for each in topic.partitions:
-            if each.acknowledgement_batches:
+            if names_all or each.acknowledgement_batches:
                 batches.setdefault(partition_of(topic, each.partition_index), []).extend(each.acknowledgement_batches)
-    may_renew = getattr(request, "is_renew_ack", False)
-    valid = {partition: found for partition, each in batches.items() if (found := acknowledgements_of(each, may_renew))}
-    errors = dict.fromkeys(batches, ErrorCode.INVALID_REQUEST)
-    errors |= await context.shares.acknowledge(session.borrower, valid)
+    errors: Errors = {}
+    valid: dict[TopicIdPartition, list[Acknowledgement]] = {}
+    for partition, of_partition in batches.items():
+        found = acknowledgements_of(of_partition, getattr(request, "is_renew_ack", False))
+        errors[partition] = ErrorCode.INVALID_REQUEST if found is None else _NONE
+        if found:
+            valid[partition] = found
+    if valid:
+        errors.update(await context.shares.acknowledge(session.borrower, valid))
     if request.share_session_epoch == FINAL_EPOCH:
         session.borrower.close_in_order()
     return errors
@@ -90,24 +104,34 @@ def acknowledgements_of(batches: Sequence[Any], may_renew: bool) -> list[Acknowl
 class ShareResponse:
     """Encodes a response of either API. By hand, because kio copies the records several times."""
 
-    def __init__(self, context: RequestContext, refusal: Refusal | None = None) -> None:
+    def __init__(self, context: RequestContext, refusal: Refusal | None, lock_ms: int | None) -> None:
+        """`lock_ms` is None in versions without that field."""
         self.out = WireWriter(flexible=True)
-        self._image = context.broker.image()
-        self._hints = LeaderHints(self._image, context.listener)
-        self.out.int32(0)  # throttle time
-        self.error(*refusal or (ErrorCode.NONE,))
+        self._context = context
+        self._hints: LeaderHints | None = None
+        self.out.raw(_NO_THROTTLE_TIME)
+        if refusal is None:
+            self.out.raw(_NO_ERROR)
+        else:
+            self.error(refusal.error, refusal.message)
+        if lock_ms is not None:
+            self.out.int32(lock_ms)
 
     def error(self, error: ErrorCode, message: str | None = None) -> None:
-        self.out.int16(error)
-        self.out.nullable_string(message or error.message if error else None)
+        if error is _NONE:
+            self.out.raw(_NO_ERROR)
+        else:
+            self.out.int16(error)
+            self.out.nullable_string(message or error.message)
 
-    def current_leader(self, partition: TopicIdPartition, *errors: ErrorCode) -> None:
+    def current_leader(self, partition: TopicIdPartition, error: ErrorCode, other: ErrorCode = _NONE) -> None:
         """Names the leader if one of the errors says that this broker is not the one (KIP-951)."""
-        name = None if HINTED_ERRORS.isdisjoint(errors) else self._image.topic_names.get(partition.topic_id)
-        leader = None if name is None else self._hints.current_leader(name, partition.partition)
-        for number in leader or (NONE_ID, NONE_ID):
-            self.out.int32(number)
-        self.out.tags()
+        leader = None
+        if error in HINTED_ERRORS or other in HINTED_ERRORS:
+            image = self._context.broker.image()
+            hints = self._hints = self._hints or LeaderHints(image, self._context.listener)
+            leader = hints.current_leader(image.topic_names.get(partition.topic_id, ""), partition.partition)
+        self.out.raw(_NO_LEADER if leader is None else _LEADER.pack(*leader, 0))
 
     def finish(self, partitions: Collection[TopicIdPartition], write: Callable[[TopicIdPartition], None]) -> bytes:
         """The whole response. `write` adds the fields that follow the number of a partition."""
@@ -123,6 +147,9 @@ class ShareResponse:
                 write(partition)
                 self.out.tags()
             self.out.tags()
-        self._hints.write_node_endpoints(self.out)
+        if self._hints is None:
+            self.out.count(0)
+        else:
+            self._hints.write_node_endpoints(self.out)
         self.out.tags()
         return b"".join(self.out.parts())

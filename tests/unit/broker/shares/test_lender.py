@@ -18,6 +18,7 @@ from klamm.broker.shares.borrower import LocalBorrower
 from klamm.broker.shares.leased_state import LEASE_MS, STORED_TIMEOUT_MS
 from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits, Progress
 from klamm.broker.shares.stored_state import Snapshot
+from klamm.cluster.process.eager_start import start_eagerly
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import batches
@@ -84,6 +85,20 @@ async def test_an_accept_is_answered_when_it_is_stored_and_the_next_write_takes_
     member.close()
     await waits()
     assert not it.lender.partitions
+
+
+@with_lending()
+async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Lending) -> None:
+    first, second = it.member("a"), it.member("b")
+    for _ in range(3):
+        await it.fill(1)
+    assert await ranges(take(first, 1)) == [(0, 0, 1)]
+    outcome = start_eagerly(first.acknowledge({it.partition(): [Acknowledgement(0, 0, ACCEPT)]}))
+    assert (outcome, it.store.snapshots) == ({it.partition(): ErrorCode.NONE}, {it.partition(): Snapshot(1)})
+    assert await ranges(take(first, 1)) + await ranges(take(second, 1)) == [(1, 1, 1), (2, 2, 1)]
+    it.store.calls.clear()
+    assert await asyncio.gather(say(it, first, 1, 1, ACCEPT), say(it, second, 2, 2, ACCEPT)) == [ErrorCode.NONE] * 2
+    assert (it.store.calls, it.store.snapshots) == (["write"], {it.partition(): Snapshot(3)})
 
 
 @with_lending()

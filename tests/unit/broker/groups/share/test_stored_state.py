@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -25,7 +25,7 @@ from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.share_partition import UNFINISHED_MAX
 from klamm.broker.shares.snapshot_codec import RANGES_MAX, encode_snapshot
-from klamm.broker.shares.stored_state import LoadedState, RecordState, Snapshot, StateRange, StateWrite
+from klamm.broker.shares.stored_state import EncodedWrite, LoadedState, RecordState, Snapshot, StateRange, StateWrite
 from klamm.cluster.group_settings import GroupSettings, offset_reset_duration_ms
 from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
@@ -63,15 +63,24 @@ class Leader:
         return SharePartitionResponse()
 
 
+async def _not_the_coordinator(group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
+    """The leader is on another broker, so that its writes can be lost or repeated on their way."""
+    return [ErrorCode.NOT_COORDINATOR] * len(writes)
+
+
 class World(CoordinatorUnderTest):
     def __init__(self, loop: VirtualLoop, **options: Any) -> None:
         super().__init__(loop, new_coordinator=partial(GroupCoordinator, ask_broker=self.ask), **options)
         self.leader = Leader()
         self.service = StateService(self.coordinator, cast(Any, self.leader))
-        self.store = CoordinatorStore(self.coordinator.coordinator_of, self.ask, self.clock)
+        self.store = CoordinatorStore(self.coordinator.coordinator_of, self.ask, _not_the_coordinator, self.clock)
         self.admin = self.coordinator.share_offsets
         self.sent: list[ShareStateRequest] = []
         self.loses_response: Callable[[], bool] = lambda: False
+
+    def host_the_leader(self) -> None:
+        coordinator = self.coordinator
+        self.store = CoordinatorStore(coordinator.coordinator_of, self.ask, coordinator.write_share_state, self.clock)
 
     async def ask(self, broker_id: BrokerId, request: ShareStateRequest, timeout_ms: int) -> ShareStateResponse:
         self.sent.append(request)
@@ -328,14 +337,31 @@ def test_no_late_write_or_load_takes_the_state_back() -> None:
     run(scenario)
 
 
-def test_rule_21_nothing_is_answered_before_it_is_committed() -> None:
+def test_a_leader_sends_no_request_to_the_coordinator_on_its_own_broker() -> None:
     async def scenario(world: World) -> None:
+        world.host_the_leader()
+        assert await world.join() is NONE
+        loaded = await world.load()
+        world.sent.clear()
+        assert (await world.write(loaded, 1, Snapshot(101)), world.sent) == (NONE, [])
+        assert (await world.load()).snapshot.start_offset == 101
+        assert await world.write(loaded, 2, Snapshot(102)) is FENCED
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("hosts_the_leader", [False, True])
+def test_rule_21_nothing_is_answered_before_it_is_committed(hosts_the_leader: bool) -> None:
+    async def scenario(world: World) -> None:
+        if hosts_the_leader:
+            world.host_the_leader()
         assert await world.join() is NONE
         loaded, world.log.auto = await world.load(), False
         write = partial(world.write, loaded, 1, Snapshot(101))
-        calls = write(), write(), world.load(1), world.starts(), world.join("t", member_id="b")
-        tasks = [asyncio.ensure_future(call) for call in calls]
-        await asyncio.sleep(1)
+        tasks: list[asyncio.Future[Any]] = []
+        for call in (write(), write(), world.load(1), world.starts(), world.join("t", member_id="b")):
+            tasks.append(asyncio.ensure_future(call))
+            await asyncio.sleep(0.2)
         assert not any(task.done() for task in tasks)
         world.log.replicate()
         assert (await asyncio.gather(*tasks))[:2] == [NONE, NONE]
