@@ -81,7 +81,8 @@ compiled: dev  ## build the package in build/compiled with the hot paths of the 
 
 COMPILED_TESTS = tests/unit tests/smoke tests/integration tests/contract tests/simulator
 SHORT_COMPILED_TESTS = tests/smoke/test_build.py tests/integration/test_client.py tests/unit/client tests/unit/proto \
-  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/test_compiled_classes.py
+  tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/broker/shares \
+  tests/unit/broker/coordination tests/unit/broker/groups/share/test_stored_state.py tests/unit/test_compiled_classes.py
 
 test-compiled: KLAMM_COMPILE = quickly
 test-compiled: compiled  ## run all tests of the broker and the clients with the compiled package; SHORT=1 runs only those of compiled modules
