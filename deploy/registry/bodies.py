@@ -117,8 +117,7 @@ def _choice(body: Json, key: str, choices: Collection[str], code: Code) -> str |
     if value is None or (not value and key == "schemaType"):
         return None
     if value.upper() not in choices:
-        name = "compatibility level" if choices is LEVELS else f"'{key}'"
-        raise RegistryError(code, f"Invalid {name}: it must be one of {', '.join(choices)}.")
+        raise RegistryError(code, f"Invalid '{key}': it must be one of {', '.join(choices)}.")
     return value.upper()
 
 

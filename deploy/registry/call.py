@@ -155,7 +155,4 @@ def version_number(text: str) -> int:
         return LATEST
     if text.isascii() and text.isdigit() and len(text) <= 10 and 1 <= int(text) <= NUMBER_MAX:
         return int(text)
-    raise RegistryError(
-        Code.INVALID_VERSION,
-        f"The specified version {text[:20]!r} is not a valid version id. Use 1 to {NUMBER_MAX}, or 'latest'.",
-    )
+    raise RegistryError(Code.INVALID_VERSION, f"A version is a number from 1 to {NUMBER_MAX}, or 'latest'.")

@@ -50,9 +50,7 @@ class Code(IntEnum):
 class RegistryError(Exception):
     """A request is refused, or has failed. The message is for the caller.
 
-    Messages are in our own words, except for a few fragments by which confluent-kafka's tests recognize an error:
-    "Subject/Version/Schema ... not found", "Invalid schema", "Invalid compatibility level", and the first words for
-    `INVALID_VERSION` and `INCOMPATIBLE`. A unit test holds these.
+    Write it in your own words, even if another project's tests expect Confluent's: that server is not open source.
     """
 
     def __init__(self, code: Code, message: str) -> None:

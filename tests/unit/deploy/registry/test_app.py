@@ -108,14 +108,12 @@ def test_refusals_have_confluents_codes_and_store_nothing(
         ("GET /schemas/ids/2", {}, "Schema .*not found"),
         ("POST /subjects/a", {"schema": V2}, "Schema .*not found"),
         ("POST /subjects/a/versions", {"schema": "{"}, "Invalid schema"),
-        ("GET /subjects/a/versions/x", {}, "The specified version .*is not a valid version id"),
-        ("PUT /config", {"compatibility": "SOME"}, "Invalid compatibility level"),
+        ("GET /subjects/a/versions/x", {}, "A version is a number .*'latest'"),
+        ("PUT /config", {"compatibility": "SOME"}, "'compatibility': it must be one of .*BACKWARD"),
     ],
     ids=lambda value: "" if isinstance(value, dict) else None,
 )
-def test_messages_have_the_fragments_by_which_confluent_kafkas_tests_recognize_them(
-    api: RegistryApi, request_line: str, body: dict[str, Any], phrase: str
-) -> None:
+def test_messages_say_what_is_wrong(api: RegistryApi, request_line: str, body: dict[str, Any], phrase: str) -> None:
     api.register("a", V1)
     assert re.search(phrase, api.send(request_line, json=body or None).json()["message"])
 
