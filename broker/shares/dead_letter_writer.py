@@ -139,12 +139,15 @@ class DeadLetterWriter:
             raise error_for(outcome.error_code, outcome.error_message)
 
     def _forget_refusals(self, core: SharePartition, config: TopicConfig) -> None:
-        """A copy that was too large is not read again until something has changed."""
+        """A copy that is too large is not read again until something has changed. One that should have fitted is: the
+        topic's leader may have learned of a higher limit later than this broker."""
         if config != self._refused_by or not self._led.settings.errors_deadletterqueue_copy_record_enable:
             self._too_large.clear()
         self._refused_by = config
         start_offset = max(self._led.partition.log.log_start_offset, core.start_offset)
-        self._too_large = {offset: size for offset, size in self._too_large.items() if offset >= start_offset}
+        self._too_large = {
+            offset: size for offset, size in self._too_large.items() if offset >= start_offset and size > _limit(config)
+        }
 
     # --- letters ---------------------------------------------------------------------------------------------
 
@@ -180,7 +183,7 @@ class DeadLetterWriter:
 
     async def _write_batches(self, core: SharePartition, topic: TopicImage, config: TopicConfig) -> None:
         target = TopicIdPartition(topic.topic_id, self._origin.partition % len(topic.partitions))
-        bytes_max = min(config.max_message_bytes, config.segment_bytes)
+        bytes_max = _limit(config)
         builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._lender.clock.wall_ms()
         offsets: list[int] = []
         async with aclosing(self._letters(core)) as letters:
@@ -229,3 +232,8 @@ class DeadLetterWriter:
         others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""
         who = f"The dead letters of the share group {stuck[0].group_id[:100]!r}{others}"
         problems.report(topic, number, ProblemKind.DEAD_LETTERS_WAIT, f"{who} wait. {stuck[0].dead_letter_problem}.")
+
+
+def _limit(config: TopicConfig) -> int:
+    """The size of the largest batch that the topic takes."""
+    return min(config.max_message_bytes, config.segment_bytes)

@@ -142,6 +142,18 @@ async def test_s7_a_copy_that_is_too_large_waits_and_holds_no_other_up(lending: 
 
 
 @with_lending()
+async def test_s7_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limit_late(lending: Lending) -> None:
+    await prepare(lending, max_message_bytes="1000", **FIT)
+    await produce(lending, None, value := os.urandom(2_000))
+    lending.broker.cluster.configure("dlq.t", max_message_bytes="3000")  # only the writer sees this before `replay`
+    await reject_all(lending)
+    await until(lending, lambda it: it.problem)
+    await lending.replay()
+    await until(lending, lambda it: not it.lag)
+    assert [letter.value for letter in await letters(lending)] == [value]
+
+
+@with_lending()
 async def test_s7_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(lending: Lending) -> None:
     await prepare(lending, **FIT)
     await lending.fill(1)
