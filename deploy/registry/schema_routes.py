@@ -44,7 +44,7 @@ async def list_versions(call: Call, number: str) -> list[Json]:
 async def get_by_guid(call: Call, guid: str) -> Json:
     """Like `get_by_id`."""
     found = await call.readable((await call.store.recent()).with_guid(guid.lower())) or await _with_guid(call, guid)
-    version = await call.formatted(_best(found, ""))
+    version = await call.formatted(_first_holder(found))
     return {"guid": version.guid} | version.content.to_json() | {"ts": version.timestamp_ms, "deleted": version.deleted}
 
 
@@ -106,6 +106,12 @@ def _best(versions: list[Version], hint: str) -> Version:
         return versions[0]
     hinted = join(versions[0].context, split(hint)[1])
     return min(versions, key=lambda each: (each.subject != hinted, each.deleted))
+
+
+def _first_holder(versions: list[Version]) -> Version:
+    """Two schemas can have the same hash. The older one keeps the GUID, even if it is soft-deleted."""
+    context = min(versions, key=attrgetter("timestamp_ms")).context
+    return min(versions, key=lambda each: (each.context != context, each.id, each.deleted))
 
 
 async def _with_id(call: Call, number: str) -> list[Version]:

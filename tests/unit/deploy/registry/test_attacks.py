@@ -6,6 +6,7 @@ import asyncio
 import itertools
 from collections.abc import Collection, Iterator
 from typing import Any
+from uuid import UUID
 
 import pytest
 from harness.registry_api import InlineParser, RegistryApi, record
@@ -15,6 +16,7 @@ from klamm.deploy.registry.decision import Answers, Check
 from klamm.deploy.registry.errors import Code, RegistryError
 from klamm.deploy.registry.rights import rights_for
 from klamm.deploy.registry.subjects import qualify
+from klamm.deploy.registry.version import Content
 from klamm.deploy.schemas.sandbox import WORKERS_MAX
 from klamm.deploy.schemas.schema import Forms, Import, Schema, SchemaType
 
@@ -65,6 +67,18 @@ def test_a_reference_of_a_reference_needs_the_right_too(admin: RegistryApi) -> N
         for version in (1, -1):
             body = {"schema": record(paid="Money"), "references": to("shared", version)}
             assert mallory.refusal("POST /subjects/mine-value/versions", **body) == 40301
+
+
+def test_a_guid_stays_with_its_schema_when_another_one_has_the_same_hash(
+    admin: RegistryApi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Content, "guid", lambda _: str(UUID(int=1)))
+    first = admin("POST /subjects/orders-value/versions", schema=MONEY)
+    assert admin("POST /subjects/mine-value/versions", schema=FORGED)["guid"] == first["guid"]
+    admin("DELETE /subjects/orders-value")
+    assert admin(f"GET /schemas/guids/{first['guid']}")["schema"] == first["schema"]
+    admin.register("orders-value", MONEY)
+    assert admin(f"GET /schemas/guids/{first['guid']}")["schema"] == first["schema"]
 
 
 def test_during_an_import_a_producer_cannot_use_up_the_ids(admin: RegistryApi) -> None:
