@@ -30,21 +30,28 @@ def render(schema: Schema, form: str) -> str:
 
 
 def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = False) -> list[Difference]:
-    """Returns incompatible changes, or else hazards. With neither, the reader allows all data of the writer."""
+    """Returns incompatible changes, and hazards unless one of those changes breaks data.
+
+    With neither, the reader allows all data of the writer.
+    """
     documents = Document(new), Document(old)
     if new == old:
         return []
     is_backward = direction is Direction.BACKWARD
     reader, writer = documents if is_backward else reversed(documents)
     versions = Versions(is_backward, is_pydantic=documents[0].looks_like_pydantic)
+    refused: list[Finding] = []
+    hazards: list[Finding] = []
     try:
         verdict = Verdict(versions, lenient, reader.drafts[0])
         refused = verdict.compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
-        found = refused or _hazards(writer, reader, versions)
+        if all(each.is_by_rule for each in refused) and not (hazards := _hazards(writer, reader, versions)):
+            refused = [each.as_harmless() for each in refused]
     except (TooComplexError, RecursionError):
-        refused, found = [], [Finding("has too many nested alternatives to be compared", "Check the change by hand.")]
+        hazards = [Finding("has too many nested alternatives to be compared", "Check the change by hand.")]
     name = documents[0].name
-    return list(dict.fromkeys(Difference(name + each.path, each.problem, each.remedy, bool(refused)) for each in found))
+    found = (Difference(name + each.path, each.problem, each.remedy, each in refused) for each in (*refused, *hazards))
+    return list(dict.fromkeys(found))
 
 
 def codec(schema: Schema, message: str = "") -> JsonCodec:

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 _STEPS_MAX: Final = 300_000
 _FINDINGS_MAX: Final = 20
 _SHOWN_LENGTH_MAX: Final = 80
+_BY_RULE: Final = ", which Confluent's rules refuse"
 
 
 class TooComplexError(Exception):
@@ -38,6 +39,13 @@ class Finding(NamedTuple):
     path: str = ""
     is_other_constant: bool = False
     """In a tagged union, this marks an alternative that was not meant."""
+    is_by_rule: bool = False
+    """Only the form of the change is refused. That says nothing about whether data breaks."""
+
+    def as_harmless(self) -> Finding:
+        """For a finding by rule, once it is proven that the reader allows all data of the writer."""
+        problem = f"{self.problem.removesuffix(_BY_RULE)}. That is harmless, but Confluent's rules refuse it"
+        return self._replace(problem=problem, remedy="Keep the old form, or use the level NONE for this one version.")
 
 
 def under(step: str, findings: Iterable[Finding]) -> list[Finding]:
@@ -113,9 +121,8 @@ class Versions:
         return Finding(f"has {named} in {self.reader}, which data of {self.writer} may break", f"{self._undo}.")
 
     def by_rule(self, change: str) -> Finding:
-        """The reader allows all data of the writer, but says so in another form."""
-        problem = f"{change}. That is harmless, but Confluent's rules refuse it"
-        return Finding(problem, "Keep the old form, or use the level NONE for this one version.")
+        """The reader has another form than the writer, which may or may not allow the same data."""
+        return Finding(change + _BY_RULE, "Keep the old form.", is_by_rule=True)
 
     def undecided(self, keyword: str) -> Finding:
         """The change may be harmless."""

@@ -148,6 +148,20 @@ def test_a_harmless_change_that_is_refused_says_so() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "hazard"),
+    [
+        (LETTERS, {"oneOf": [LETTERS, TEXT]}, 'can be "a"'),
+        (TEXT, TEXT | {"minLength": 0, "format": "date"}, "format"),
+        ({"const": "a"}, {"enum": ["a"], "if": TEXT, "then": False}, ""),
+    ],
+)
+def test_a_change_that_breaks_data_is_not_called_harmless(old: Any, new: Any, hazard: str) -> None:
+    found = backward(old, new)
+    said = " ".join(map(str, found))
+    assert verdict(found) == "no" and hazard in said and "harmless" not in said and "NONE" not in said
+
+
 @pytest.mark.parametrize(("draft", "expected"), [({}, "hazard"), (NEWEST, "no")])
 def test_null_is_a_default_only_in_older_drafts(draft: dict[str, str], expected: str) -> None:
     old = draft | {"type": "object", "properties": {"a": TEXT | {"default": None}}}

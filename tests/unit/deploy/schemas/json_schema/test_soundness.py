@@ -193,7 +193,8 @@ def test_without_findings_the_reader_allows_all_values_of_the_writer(make_pair: 
             seen["invalid"] += 1
             continue
         seen["compatible" if not found else "incompatible" if found[0].is_incompatible else "hazard"] += 1
-        for of_writer, of_reader in zip(*map(validators, pair), strict=True) if not found else ():
+        is_harmless = not found or any("harmless" in each.problem for each in found)
+        for of_writer, of_reader in zip(*map(validators, pair), strict=True) if is_harmless else ():
             for value in (likely_value(random, random.choice(pair), pair[0]) for _ in range(40)):
                 if is_valid(of_writer, value):
                     seen["values"] += 1
