@@ -14,6 +14,7 @@ from ..schemas.resolver import context_of, qualified
 
 RETIRED: Final = "klamm-testing-retired"
 _ID_IS_TAKEN: Final = 42205
+_ACCEPT_ALL: Final = {"compatibility": "NONE", "validateNewSchemas": False}
 
 Version = tuple[str, int]
 _Copies = dict[tuple[str, Version], dict[str, Any]]
@@ -62,7 +63,7 @@ def _get(registry: RegistryClient, version: Version) -> dict[str, Any]:
 def _copy(registry: RegistryClient, context: str, version: Version, copies: _Copies) -> dict[str, Any]:
     if (context, version) not in copies:
         if all(each != context for each, _ in copies):
-            registry.request("PUT", path_of("config", context + RETIRED), {"compatibility": "NONE"})
+            registry.request("PUT", path_of("config", context + RETIRED), _ACCEPT_ALL)
         body = _body(registry, context, _get(registry, version), copies)
         copies[context, version] = registry.request("POST", path_of("subjects", context + RETIRED, "versions"), body)
     return copies[context, version]

@@ -29,7 +29,7 @@ Setting = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Kept:
-    versions: frozenset[Version] = frozenset()
+    versions: set[Version] = field(default_factory=set)
     settings: Mapping[Setting, Mapping[str, Any]] = field(default_factory=dict)
 
 
@@ -68,7 +68,7 @@ class SchemaCleaner:
     def _snapshot(self) -> _Kept:
         self._read_log()
         found = {each: self._client.registry.client().find(path_of(*each)) for each in self._settings}
-        return _Kept(frozenset(self._versions()), {each: value for each, value in found.items() if value})
+        return _Kept(self._versions(), {each: value for each, value in found.items() if value})
 
     def _clean(self) -> None:
         kept = self._kept[-1]
@@ -77,7 +77,10 @@ class SchemaCleaner:
             return
         for setting in sorted(self._settings, key=lambda each: each[0] != "mode"):  # a mode can forbid the rest
             self._delete(*setting)
-        self._remove(self._versions() - kept.versions)
+        versions = self._versions()
+        for level in self._kept:  # a test can replace or delete a version, and the next one can take its number
+            level.versions.intersection_update(versions)
+        self._remove(versions - kept.versions)
         for setting, value in sorted(kept.settings.items()):  # modes come last
             body = {"compatibility" if key == "compatibilityLevel" else key: each for key, each in value.items()}
             self._client.registry.client().request("PUT", path_of(*setting), body, force=True)

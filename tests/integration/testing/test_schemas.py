@@ -164,6 +164,29 @@ def test_ids_of_schemas_with_references_stay_readable_after_a_reset(klamm: Kit) 
     assert [registry.get(path, format="resolved") for path in paths] == before
 
 
+def test_a_reset_removes_a_schema_with_a_default_of_the_wrong_type(klamm: Kit) -> None:
+    registry = client_of(klamm)
+    schema = {**ORDER, "fields": [{"name": "note", "type": "string", "default": None}]}
+    registry.request("PUT", "/config", {"validateNewSchemas": False})
+    schema_id = register(registry, "orders-value", schema)
+    klamm.reset()
+    assert registry.get("/subjects") == [] and json.loads(registry.get(f"/schemas/ids/{schema_id}")["schema"]) == schema
+
+
+def test_a_kept_version_that_a_test_has_replaced_protects_no_later_one(klamm: Kit) -> None:
+    registry = client_of(klamm)
+    register(registry, "replaced", "int")
+    registry.request("DELETE", "/subjects/replaced")
+    release = klamm._keep()
+    left = []
+    for schema in ("int", "string"):
+        register(registry, "replaced", schema)
+        klamm.reset()
+        left += registry.get("/subjects")
+    release()
+    assert left == []
+
+
 def test_async_code_can_await_the_url(klamm: Kit) -> None:
     assert asyncio.run(klamm.aio.registry_url()) == klamm.registry_url
 
