@@ -88,6 +88,22 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"klamm.deploy.console.{module}.DETAILS_S_MAX", 60.0)
 
 
+def test_a_first_version_that_would_be_refused_is_not_offered(cluster: LocalCluster, registry: RegistryClient) -> None:
+    draft = {"subject": "first", "type": "AVRO", "schema": order({"name": "note", "type": "string", "default": None})}
+
+    async def test(visitor: Visitor) -> None:
+        trial = await visitor.send("/schemas/try", **draft)
+        assert "Order.note has a default" in trial and "Register this schema" not in trial
+        registry.request("PUT", "/config/first", {"validateNewSchemas": False})
+        trial = await visitor.send("/schemas/try", **draft)
+        assert "Order.note has a default" in trial and "Register this schema" in trial
+        registry.request("PUT", "/config/first", {"strict": True})
+        trial = await visitor.send("/schemas/try", **draft)
+        assert "would be the first" not in trial and "Register this schema" not in trial
+
+    visit(cluster, test)
+
+
 def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, registry: RegistryClient) -> None:
     name = "a/../<b>?&"
     first, second = ({"subject": name, "type": "AVRO", "schema": each} for each in (order(ITEM), order(ITEM, COUNT)))

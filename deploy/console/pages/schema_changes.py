@@ -75,16 +75,22 @@ async def _try(request: Request, draft: _Draft) -> dict[str, Any]:
     except RegistryError as error:
         if error.status != 404:
             raise
-        return {"latest": None, "is_compatible": True, "reasons": []}
-    path = path_of("compatibility", "subjects", draft.subject, "versions")
-    verdict = await registry.request("POST", path, draft.body, verbose=True)
+        # Not every registry checks a subject without versions, so it is asked only if its settings matter.
+        found = await _verdict(request, draft) if forms.hazard else {"is_compatible": True, "reasons": []}
+        return found | {"latest": None}
+    found = await _verdict(request, draft)
     rules = await registry.ask(rules_of, draft.subject)
     new = Schema(draft.type, forms.stored, imports)
     comparison = await compare(request, new, latest.schema, lenient=rules.is_lenient)
+    return found | {"latest": latest.version, "level": rules.level, "comparison": comparison}
+
+
+async def _verdict(request: Request, draft: _Draft) -> dict[str, Any]:
+    path = path_of("compatibility", "subjects", draft.subject, "versions")
+    verdict = await registry_of(request).request("POST", path, draft.body, verbose=True)
     with expected_shape():
         reasons = [*(verdict.get("messages") or ()), *(verdict.get("warnings") or ())]
-        found = {"is_compatible": verdict["is_compatible"] is True, "reasons": reasons}
-    return found | {"latest": latest.version, "level": rules.level, "comparison": comparison}
+        return {"is_compatible": verdict["is_compatible"] is True, "reasons": reasons}
 
 
 async def _register(request: Request, form: FormData) -> str:
