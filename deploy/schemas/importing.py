@@ -20,7 +20,7 @@ from .subjects import delete, setting_path
 
 _IMPORT: Final = "IMPORT"
 _PLACEHOLDER: Final = "_klamm_highest_id"
-_DEFAULT_CONFIG: Final = {"compatibilityLevel": "BACKWARD", "compatibilityPolicy": "STRICT"}
+_DEFAULT_CONFIG: Final = {"compatibilityLevel": "BACKWARD", "compatibilityPolicy": "STRICT", "validateNewSchemas": True}
 _CONFLICTS_SHOWN: Final = 10
 
 
@@ -160,11 +160,15 @@ def _import_configs(client: RegistryClient, export: Export, is_shared: bool, res
         has = client.find(setting_path("config", name)) or {}
         if all(has.get(key, _DEFAULT_CONFIG.get(key, False) if not name else None) == wanted[key] for key in wanted):
             continue
-        is_default = all(not value or value == _DEFAULT_CONFIG.get(key) for key, value in has.items())
+        is_default = all(_is_default(key, value) for key, value in has.items())
         if (has if name else is_shared or not is_default) or (is_shared and name == context_of(name)):
             result.notes.append(f"{_owner(name)} keeps its settings. The export has {json.dumps(wanted)}.")
             continue
         _set_config(client, name, wanted)
+
+
+def _is_default(key: str, value: object) -> bool:
+    return value in (None, _DEFAULT_CONFIG[key]) if key in _DEFAULT_CONFIG else not value
 
 
 def _import_modes(client: RegistryClient, export: Export, is_shared: bool, result: Imported) -> None:

@@ -173,16 +173,25 @@ def _check_imports(
 ) -> dict[str, Reference]:
     """Returns those that are registered. Each of the others would become a new version of its own subject."""
     known = {each.name: each for each in draft.references}
-    for place, (name, text) in enumerate(draft.schema.imports):
+    for name, text in draft.schema.imports:
         can_be_there = set(imported_names(text)) <= known.keys()
         if can_be_there and (version := _look_up(client, context + name, _import_body(text, known))):
             known[name] = Reference(name, name, version)
             continue
-        imported = Schema(SchemaType.PROTOBUF, text, draft.schema.imports[:place])
-        found = _compare_here(client, sandbox, context + name, draft._replace(schema=imported))
+        found = _compare_here(client, sandbox, context + name, _draft_of_import(draft, text))
         verdict.problems += [f"{name}: {each}" for each in found.problems]
         verdict.warnings += [f"{name}: {each}" for each in found.warnings]
     return known
+
+
+def _draft_of_import(draft: Draft, text: str) -> Draft:
+    """Has only the files that this one leads to. Otherwise it would find types that it lacks once it is registered."""
+    needed = set(imported_names(text))
+    for each in reversed(draft.schema.imports):
+        if each.name in needed:
+            needed.update(imported_names(each.text))
+    schema = Schema(SchemaType.PROTOBUF, text, tuple(each for each in draft.schema.imports if each.name in needed))
+    return Draft(schema, tuple(each for each in draft.references if each.name in needed))
 
 
 def _ask(client: RegistryClient, subject: str, body: dict[str, Any], verdict: Verdict) -> None:

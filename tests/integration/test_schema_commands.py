@@ -157,6 +157,13 @@ def test_a_proto_file_is_registered_with_its_imports_in_a_context(shell: Shell) 
     assert "--proto-path" in shell("schemas register other bill.proto", code=1)
 
 
+def test_check_finds_no_type_in_a_file_that_register_would_not_refer_to(shell: Shell) -> None:
+    Path("lib/fee.proto").write_text('syntax = "proto3"; message Fee { Money sum = 1; }')
+    Path("fees.proto").write_text('syntax = "proto3"; import "lib/money.proto"; import "lib/fee.proto"; message A {}')
+    for command in ("check", "register"):
+        assert '"Money" is not defined' in shell(f"schemas {command} :.fees:fees-value fees.proto", code=1)
+
+
 def test_a_pydantic_model_is_a_json_schema(shell: Shell) -> None:
     Path("shop_models.py").write_text("import pydantic\nclass User(pydantic.BaseModel):\n    name: str\n")
     shell("schemas register users-value shop_models:User")
@@ -265,6 +272,17 @@ def test_an_import_keeps_everything_and_overwrites_nothing(shell: Shell) -> None
         shell("backup saved --topic moved")
         assert "--without-schemas" in other("restore saved", code=2)
         assert "1 record in 1 topic" in other("restore saved --without-schemas")
+
+
+def test_an_import_knows_that_validation_is_on_by_default() -> None:
+    def export(**config: object) -> str:
+        return json.dumps({"format": "klamm-schemas-1", "configs": {"": config}})
+
+    with new_cluster() as cluster:
+        other = Shell(cluster)
+        other("schemas import -", export(validateNewSchemas=False))
+        assert "keeps its settings" in other("schemas import -", export(validateNewSchemas=True))
+        assert other.export()["configs"][""]["validateNewSchemas"] is False
 
 
 def test_a_backup_brings_schemas_back_after_compaction(shell: Shell) -> None:
