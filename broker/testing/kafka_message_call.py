@@ -16,7 +16,7 @@ from ..kafka.decoder import decode
 from ..kafka.messages import class_name
 from ..kafka.route import Route, encoded_response
 from ..kafka.throttling import with_throttle_time
-from .kafka_tree import Part, TopicNames, empty_response, has_parts, merged, only, walk, with_error
+from .kafka_tree import Part, TopicNames, empty_response, has_parts, merged, only, topic_name, walk, with_error
 
 _DESCRIBES_TOPICS: Final = frozenset({"metadata", "describe_topic_partitions"})
 """Their errors are always about a topic, and their responses are of no use without the rest."""
@@ -160,7 +160,7 @@ class MessageCall:
             has_news = message.active_tasks is not None
             return replace(request, membership=request.membership or "assignment") if has_news else request
         if self._api in _HEARTBEATS:
-            return request if message.assignment is None else self._assigned(request, message.assignment)
+            return self._assigned(request, message.assignment) if self._has_new_assignment(message) else request
         results = {(each.topic, each.partition): each for each in parts if each.topic is not None}
         asked = request.partitions
         if self._api == "offset_fetch" and not asked:  # it has asked for all offsets of the group
@@ -178,9 +178,15 @@ class MessageCall:
         offset = _listed_offset(result.entity) if self._api == "list_offsets" else result.entity.committed_offset
         return replace(asked, error=result.error, offset=None if offset < 0 else offset)
 
+    def _has_new_assignment(self, response: Any) -> bool:
+        """librdkafka's share consumer is sent its assignment in every response (`topic_aliases.py`)."""
+        if response.assignment is None or self._api != "share_group_heartbeat":
+            return response.assignment is not None
+        return response.member_epoch != self._request.member_epoch or self._request.subscribed_topic_names is not None
+
     def _assigned(self, request: SeenRequest, assignment: Any) -> SeenRequest:
         partitions = tuple(
-            SeenPartition(topic=self._names.get(topic.topic_id, ""), partition=number)
+            SeenPartition(topic=topic_name(topic.topic_id, self._names), partition=number)
             for topic in assignment.topic_partitions
             for number in topic.partitions
         )

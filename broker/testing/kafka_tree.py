@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple, get_args, get_origin
 
 from ...proto.errors import ErrorCode
+from ..groups.share.topic_aliases import resolve_alias
 from ..kafka.decoder import without_none
 
 TopicNames = Mapping[Any, str]
@@ -151,6 +152,11 @@ def _elements(entity: Any, field: str) -> Iterable[Any]:
     return map(_TopicName, elements) if field == "topic_names" else elements
 
 
+def topic_name(topic_id: Any, names: TopicNames) -> str:
+    """The name of the topic with this id or alias; "" if there is none."""
+    return "" if topic_id is None else names.get(resolve_alias(topic_id, names), "")
+
+
 def _place(entity: Any, names: TopicNames, topic: str | None) -> tuple[str | None, int | None]:
     """The topic and the partition that a node is about, if the node above it is about `topic`."""
     if isinstance(entity, int):
@@ -162,7 +168,7 @@ def _place(entity: Any, names: TopicNames, topic: str | None) -> tuple[str | Non
         return (entity.resource_name if entity.resource_type == _TOPIC_RESOURCE else None), None
     if shape.topic is not None:
         name = None if shape.topic == "topic_id" else getattr(entity, shape.topic)
-        topic = name or names.get(getattr(entity, "topic_id", None), "")
+        topic = name or topic_name(getattr(entity, "topic_id", None), names)
     return topic, None if shape.partition is None else getattr(entity, shape.partition)
 
 

@@ -30,7 +30,7 @@ from klamm.deploy.console.records.masks import Mask
 from klamm.deploy.console.records.settings import ConsoleSettings
 from klamm.deploy.console.visitors import Visitors
 from klamm.proto import records_pb2, records_pb2_grpc
-from klamm.testing import Kit, WaitTimeoutError
+from klamm.testing import Kit, SeenRequest, WaitTimeoutError
 
 pytestmark = pytest.mark.integration
 
@@ -211,6 +211,23 @@ def test_faults_and_time_hit_a_client_of_kafka(klamm: Kit) -> None:
     assert seen == [(((0, 0, "accept"),), "INVALID_RECORD_STATE"), (((0, 0, "accept"),), None)]
     assert "ShareAcknowledge group=mailers mails-0 accept 1" in klamm.timeline()
     assert klamm.warnings() == []
+
+
+def test_the_heartbeats_of_librdkafka_are_routine_once_it_has_its_partitions(klamm: Kit) -> None:
+    """Its first response has aliases of the topic ids, and each later one repeats the assignment."""
+    klamm.queue("mailers", "mails")
+    with kafka_worker(klamm) as consumer:
+
+        def answered() -> list[SeenRequest]:
+            consumer.poll(0.02)
+            found = [each for each in klamm.requests("ShareGroupHeartbeat") if each.answered and not each.error]
+            return found if len(found) >= 4 else []
+
+        joined, assigned, *later = klamm.wait_until(answered)
+    assert [each for each in later if not each.is_routine] == []
+    assert (joined.membership, assigned.membership) == ("join", "assignment")
+    assert [(each.topic, each.partition) for each in joined.partitions + assigned.partitions] == [("mails", 0)] * 2
+    assert {each.topic for request in klamm.requests("Metadata") for each in request.partitions} == {"mails"}
 
 
 def test_faults_hit_the_stream_of_jobs(klamm: Kit) -> None:
