@@ -75,8 +75,8 @@ async def acknowledge(
         errors[partition] = ErrorCode.INVALID_REQUEST if found is None else _NONE
         if found:
             valid[partition] = found
-    if valid:
-        errors.update(await context.shares.acknowledge(session.borrower, valid))
+    # Also without acknowledgements: the call counts as a sign of life.
+    errors.update(await context.shares.acknowledge(session.borrower, valid))
     if request.share_session_epoch == FINAL_EPOCH:
         session.borrower.close_in_order()
     return errors

@@ -224,6 +224,17 @@ async def test_the_session_of_a_silent_member_ends(it: Lending) -> None:
 
 
 @with_lending()
+async def test_an_empty_request_keeps_the_session_alive(it: Lending) -> None:
+    async with listening(it) as served, member_of(it, served) as member:
+        await member.fetch(max_wait=timedelta(0))
+        it.skip(it.settings.share_record_lock_duration_ms + it.settings.share_session_timeout_ms)
+        assert errors(await member.acknowledge()) == [ErrorCode.none]
+        (borrower,) = it.lender.borrowers
+        borrower._close_if_idle()  # as its timer would now
+        assert not borrower.is_closed
+
+
+@with_lending()
 async def test_a_member_keeps_its_records_of_a_forgotten_partition_and_gets_no_more(it: Lending) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(1)
