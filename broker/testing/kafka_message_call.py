@@ -179,7 +179,7 @@ class MessageCall:
         return replace(asked, error=result.error, offset=None if offset < 0 else offset)
 
     def _has_new_assignment(self, response: Any) -> bool:
-        """librdkafka's share consumer is sent its assignment in every response (`topic_aliases.py`)."""
+        """A member that needs aliases is sent its assignment in every response (`topic_aliases.py`)."""
         if response.assignment is None or self._api != "share_group_heartbeat":
             return response.assignment is not None
         return response.member_epoch != self._request.member_epoch or self._request.subscribed_topic_names is not None
