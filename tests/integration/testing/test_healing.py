@@ -42,7 +42,8 @@ def test_a_wrecked_cluster_is_as_new(klamm: Kit) -> None:
 
     assert klamm.cluster.describe().healthy
     with Admin() as admin:
-        assert admin.list_topics() == ["__consumer_offsets", "__transaction_state"]
+        # An earlier test may have started the registry. Its topic stays, so that no schema id is given twice.
+        assert set(admin.list_topics()) - {"_schemas"} == {"__consumer_offsets", "__transaction_state"}
         assert admin.list_consumer_groups() == admin.list_transactions(["Ongoing"]) == []
         assert admin.describe_client_quotas() == admin.describe_user_scram_credentials() == []
         assert changed_settings(admin) == {}
