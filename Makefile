@@ -82,14 +82,14 @@ compiled: dev  ## build the package in build/compiled with the hot paths of the 
 COMPILED_TESTS = tests/unit tests/smoke tests/integration tests/contract tests/simulator
 SHORT_COMPILED_TESTS = tests/smoke/test_build.py tests/integration/test_client.py tests/unit/client tests/unit/proto \
   tests/unit/broker/kafka tests/unit/broker/log tests/unit/broker/replication tests/unit/broker/shares \
-  tests/unit/broker/coordination tests/unit/broker/groups/share/test_stored_state.py tests/unit/test_compiled_classes.py
+  tests/unit/broker/coordination tests/unit/broker/groups/share/test_stored_state.py tests/packaging/test_compiled_classes.py
 
 test-compiled: KLAMM_COMPILE = quickly
 test-compiled: compiled  ## run all tests of the broker and the clients with the compiled package; SHORT=1 runs only those of compiled modules
-	$(BIN)/python tests/builds/run_compiled.py -m pytest $(PYTEST_WORKERS) $(if $(SHORT),$(SHORT_COMPILED_TESTS),$(COMPILED_TESTS))
+	$(BIN)/python tests/packaging/builds/run_compiled.py -m pytest $(PYTEST_WORKERS) $(if $(SHORT),$(SHORT_COMPILED_TESTS),$(COMPILED_TESTS))
 
-test-compiled-install: dev  ## install the compiled build in a new environment as docs/builds.md says, try it, and copy it to build/compiled
-	COMPILED_COPY=build/compiled $(BIN)/python -m pytest tests/readme/compiled_install.py
+test-compiled-install: dev  ## install the compiled build in a new environment as docs/reference/builds.md says, try it, and copy it to build/compiled
+	COMPILED_COPY=build/compiled $(BIN)/python -m pytest tests/docs/readme/compiled_install.py
 
 WHEEL_TOOLS := $(VENV)/wheel-tools
 WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=3.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'
@@ -105,7 +105,7 @@ $(WHEEL_TOOLS)/.made: Makefile | $(BIN)/python
 # Installs the wheel $(1) in a new environment, and checks that it runs a cluster of the build $(2).
 check_wheel = $(BIN)/python -m venv --clear build/wheels/trial && \
   build/wheels/trial/bin/python -m pip install --quiet --disable-pip-version-check $(1) && \
-  build/wheels/trial/bin/python -I tests/builds/check_install.py $(2)
+  build/wheels/trial/bin/python -I tests/packaging/builds/check_install.py $(2)
 
 define local_wheel
 	KLAMM_COMPILE=$(or $(KLAMM_COMPILE),1) $(WHEEL_TOOLS)/bin/python -m pip wheel --quiet --disable-pip-version-check \
@@ -123,10 +123,10 @@ wheels: same-place $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wh
 	@ls dist
 
 test-versions: dev  ## run some tests with the lowest and the newest versions of Python and the dependencies
-	$(BIN)/python tests/versions/run.py
+	$(BIN)/python tests/packaging/versions/run.py
 
 test-containers: dev  ## build the container image and test it with a Docker daemon of its own; needs root and docker.io
-	$(BIN)/python tests/containers/run.py
+	$(BIN)/python tests/packaging/containers/run.py
 
 # Without header and annotations, a lock names no index, whichever one this machine uses.
 LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate $(if $(UPGRADE),--upgrade)
@@ -139,25 +139,25 @@ lock: dev  ## fit the versions and hashes of the container image's packages to p
 	  $(LOCK) - --output-file deploy/image/compile-requirements.txt
 
 audit: dev  ## look for known vulnerabilities in the container image's packages; fails without advisories, unless OFFLINE=allowed
-	$(BIN)/python tests/dependencies/audit.py $(if $(filter allowed,$(OFFLINE)),--allow-offline)
+	$(BIN)/python tests/packaging/dependencies/audit.py $(if $(filter allowed,$(OFFLINE)),--allow-offline)
 
 test-client-warnings: dev  ## provoke every warning about clients, and disturb correct programs of four libraries in many ways
 	ALL_CLIENT_WARNINGS=1 $(BIN)/python -m pytest tests/integration/testing/test_client_warnings.py
 
 test-console: dev  ## use the console in Chromium, which must be installed; PICTURES=docs renews the pictures of the documentation
 	$(BIN)/pip install --quiet playwright pillow
-	PICTURES=$(PICTURES) $(BIN)/python -m pytest tests/browser/console_in_browser.py
+	PICTURES=$(PICTURES) $(BIN)/python -m pytest tests/integration/console_in_browser.py
 
-MACOS_TESTS = tests/imitation/macos/rules_hold.py tests/imitation/macos/clusters.py
+MACOS_TESTS = tests/packaging/imitation/macos/rules_hold.py tests/packaging/imitation/macos/clusters.py
 MORE_MACOS_TESTS = tests/smoke/test_cluster.py \
-  tests/integration/test_schema_sandbox.py tests/unit/proto/transport/test_local_sockets.py \
+  tests/integration/test_schema_sandbox.py tests/unit/transport/test_local_sockets.py \
   tests/unit/deploy/machine/test_reaper.py tests/unit/deploy/machine/test_standing_cluster.py \
   $(addprefix tests/integration/,test_cut_off.py test_local_cluster.py test_secure_up.py test_spare_cluster.py) \
   $(patsubst %,tests/integration/testing/test_%.py,faults healing sessions up_testing warning_report) \
-  tests/unit/deploy/testing/test_program.py
+  tests/unit/testing/test_program.py
 
 test-macos-like: dev  ## run clusters and the test kit under an imitation of macOS; needs a C compiler; SHORT=1 runs only a few tests
-	$(BIN)/python tests/imitation/macos/run.py -m pytest $(MACOS_TESTS) $(if $(SHORT),,$(MORE_MACOS_TESTS))
+	$(BIN)/python tests/packaging/imitation/macos/run.py -m pytest $(MACOS_TESTS) $(if $(SHORT),,$(MORE_MACOS_TESTS))
 
 .PHONY: test-macos check-workflows demo-picture
 
@@ -173,7 +173,7 @@ check-workflows: dev  ## check .github/workflows with actionlint, from the PATH 
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml && echo "actionlint accepts the workflows"; \
 	else echo "NOT CHECKED: the workflows need actionlint, or micromamba to install it"; fi
 
-demo-picture: dev  ## record the failover demo for the README, as docs/demo-failover.gif
+demo-picture: dev  ## record the failover demo for the README, as docs/images/demo-failover.gif
 	$(BIN)/pip install --quiet pillow pyte
 	$(BIN)/python docs/record_demo.py
 
@@ -189,8 +189,8 @@ check: dev proto-check  ## check style, types and layers
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(call mypy_for,darwin,proto cluster controller broker client deploy)
-	$(call mypy_for,win32,proto client)
+	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas registry deploy console testing cli)
+	$(call mypy_for,win32,proto transport client)
 	$(BIN)/lint-imports
 
 simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds; SEED=17, HISTORY=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
@@ -208,7 +208,7 @@ mutants-quick: dev  ## the same with 25 seeds, for the bugs that are found quick
 contract-long: dev  ## run every Kafka client while brokers are killed, 45 times, and Kafka Connect while its worker is killed
 	KLAMM_CONTRACT_ROUNDS=15 $(BIN)/python -m pytest tests/contract/test_faults.py tests/contract/kafka_connect.py
 
-test-sdk-faults: dev  ## run the SDK with every fault of docs/clients-under-faults.md; takes five minutes, mostly for time-outs
+test-sdk-faults: dev  ## run the SDK with every fault of docs/reference/clients-under-faults.md; takes five minutes, mostly for time-outs
 	ALL_FAULTS=1 $(BIN)/python -m pytest tests/integration/testing/test_sdk_under_faults.py
 
 test-upgrade: dev  ## exchange the nodes of an earlier build, BEFORE=<commit>, for this one and back, while every Kafka client works
@@ -221,13 +221,13 @@ bench: dev  ## measure Klamm alone, without Java, and print a table; ROWS="1 sdk
 bench-trips: dev  ## measure what a new cluster costs a test, beside an earlier build: BEFORE=d2510bbf, ROUNDS=5
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.trips $(BEFORE) --rounds $(or $(ROUNDS),5)
 
-bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/scaling.md
+bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/operations/scaling.md
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)
 
 bench-build: dev  ## make the compiled build for bench-compare, unless it is up to date
 	@PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.compiled
 
-bench-compare: dev  ## compare the compiled build with Apache Kafka and update docs/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, ADD=1 keeps earlier rounds, SCALE=0.1 is quicker
+bench-compare: dev  ## compare the compiled build with Apache Kafka and update docs/internals/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, ADD=1 keeps earlier rounds, SCALE=0.1 is quicker
 ifdef BEFORE
 	$(if $(if $(ROWS),$(filter-out 0,$(COMPILED)),goals),@$(MAKE) --no-print-directory bench-build)
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.builds "$(BEFORE)" $(if $(ROWS),--rows "$(ROWS)") \
@@ -244,34 +244,34 @@ explore-shop: dev  ## let the explorer search examples/shop for each of its four
 	$(BIN)/python examples/shop/explore_all.py
 
 chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and check the results; as root, each node gets its own network; by the seed, or with SECURE=yes, clients log in over TLS
-	$(BIN)/python -P tests/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \
+	$(BIN)/python -P tests/campaigns/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))
 
 test-kit-tasks: export PYTHONDONTWRITEBYTECODE =
-test-kit-tasks: dev  ## do each everyday task of docs/testing.md ROUNDS=20 times with each client library, and print the slowest time of each; ONLY="retention and aiokafka" selects some
-	PYTHONPATH=tests $(BIN)/python -m pytest -q -p kit_tasks.rounds tests/kit_tasks/tasks.py --rounds $(or $(ROUNDS),20) $(if $(ONLY),-k "$(ONLY)")
+test-kit-tasks: dev  ## do each everyday task of docs/testing/index.md ROUNDS=20 times with each client library, and print the slowest time of each; ONLY="retention and aiokafka" selects some
+	PYTHONPATH=tests $(BIN)/python -m pytest -q -p campaigns.kit_tasks.rounds tests/campaigns/kit_tasks/tasks.py --rounds $(or $(ROUNDS),20) $(if $(ONLY),-k "$(ONLY)")
 
 registry-chaos: dev  ## let three schema registries write for MINUTES=1 while they and their brokers are killed, and check that nothing is lost
-	PYTHONPATH=tests $(BIN)/python -m chaos.registry --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
+	PYTHONPATH=tests $(BIN)/python -m campaigns.chaos.registry --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
 
 queue-chaos: dev  ## let workers of the SDK, confluent-kafka and Java share a queue for MINUTES=1 while they and the nodes fail, and check that no job is lost
-	PYTHONPATH=tests $(BIN)/python -m chaos.queues --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
+	PYTHONPATH=tests $(BIN)/python -m campaigns.chaos.queues --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
 
 damage: dev  ## damage the files of real brokers at random for ROUNDS=20, and check that they heal and lose nothing; SEED=7 begins with that seed
-	PYTHONPATH=tests $(BIN)/python -m damage --rounds $(or $(ROUNDS),20) $(if $(SEED),--seed $(SEED))
+	PYTHONPATH=tests $(BIN)/python -m campaigns.damage --rounds $(or $(ROUNDS),20) $(if $(SEED),--seed $(SEED))
 
 soak: dev  ## run a steady load for MINUTES=5 at RATE (default: half the capacity) with RESTARTS=3 broker restarts per minute, and check for leaks
-	$(BIN)/python tests/soak/run.py --minutes $(or $(MINUTES),5) --restarts $(or $(RESTARTS),3) \
+	$(BIN)/python tests/campaigns/soak/run.py --minutes $(or $(MINUTES),5) --restarts $(or $(RESTARTS),3) \
 	  $(if $(RATE),--rate $(RATE))
 
-holes: dev  ## check that each test in tests/holes/README.md fails if its hole is opened again, and each test of a special case for a client library without that case; NAMES="..." selects some
-	PYTHONPATH=tests $(BIN)/python -m holes $(NAMES)
+holes: dev  ## check that each test in tests/campaigns/holes/README.md fails if its hole is opened again, and each test of a special case for a client library without that case; NAMES="..." selects some
+	PYTHONPATH=tests $(BIN)/python -m campaigns.holes $(NAMES)
 
 fuzz: dev  ## send FRAMES=1000000 damaged requests to a broker, before and after the login; SEED=7 repeats a run, WHO="unauthenticated user admin" selects attackers
-	PYTHONPATH=tests $(BIN)/python -m fuzz --frames $(or $(FRAMES),1000000) --seed $(or $(SEED),0) $(if $(WHO),--who $(WHO))
+	PYTHONPATH=tests $(BIN)/python -m campaigns.fuzz --frames $(or $(FRAMES),1000000) --seed $(or $(SEED),0) $(if $(WHO),--who $(WHO))
 
 fuzz-cluster: dev  ## the same over TLS with a real cluster, for FRAMES=100000
-	PYTHONPATH=tests $(BIN)/python -m fuzz.real_cluster --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
+	PYTHONPATH=tests $(BIN)/python -m campaigns.fuzz.real_cluster --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
 # Code of newer generators needs newer versions of protobuf and grpcio than Klamm supports. This generator needs Python
 # 3.11 or 3.12 and an old protobuf, so it has its own environment.
@@ -327,7 +327,7 @@ docs-site: same-place $(VENV)/.docs $(MERMAID)  ## build the documentation site 
 docs-serve: same-place $(VENV)/.docs $(MERMAID)  ## show the site at http://127.0.0.1:8000, and build it again when a page changes
 	$(MKDOCS) serve --no-strict --livereload
 
-access-table: dev  ## send every request to Klamm and to Apache Kafka, and update docs/access-by-request.md; needs Java
+access-table: dev  ## send every request to Klamm and to Apache Kafka, and update docs/reference/access-by-request.md; needs Java
 	PYTHONPATH=tests $(BIN)/python -m contract.access_by_request
 
 clean:  ## remove build products and .venv

@@ -2,7 +2,7 @@
 
 `KLAMM_COMPILE=1 pip install .` needs a C compiler and some minutes. mypyc then compiles the modules that the producer
 and the broker use for every request to C extensions. They are the same Python code and do the same, only faster.
-Classes of exceptions that extend others are not among them (tests/unit/test_compiled_classes.py says why).
+Classes of exceptions that extend others are not among them (tests/packaging/test_compiled_classes.py says why).
 `KLAMM_COMPILE=quickly` leaves out the optimizations of the C compiler, which take most of the time; tests need none.
 """
 
@@ -56,10 +56,10 @@ MODULES = (
     "broker/log/log_reader",
     "broker/log/log_storage",
     "broker/log/offset_gaps",
-    "broker/log/open_transactions",
+    "broker/log/producers/open_transactions",
     "broker/log/partition_log",
-    "broker/log/producer_entry",
-    "broker/log/producer_state",
+    "broker/log/producers/producer_entry",
+    "broker/log/producers/producer_state",
     "broker/log/segments/batch_run",
     "broker/log/segments/index_file",
     "broker/log/segments/offset_index",

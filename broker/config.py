@@ -40,8 +40,8 @@ from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, RECORD_BATCH_BYTES_MAX, WORKERS_MAX, BrokerId, worker_ids
 from ..proto.problems_pb2 import ProblemKind
-from ..proto.transport.node_identity import NodeRole
-from ..proto.transport.node_network import NodeNetwork
+from ..transport.node_identity import NodeRole
+from ..transport.node_network import NodeNetwork
 from .groups.group_config import GroupConfig
 from .listener_warnings import listener_remarks, open_to_clients
 from .listeners import (
@@ -135,7 +135,8 @@ class BrokerConfig:
         1,
         parse_int(minimum=1, maximum=WORKERS_MAX),
         "The number of processes of this broker. Each uses one core, owns partitions, and listens on the ports that "
-        "follow those of the one before. Clients see each as a broker. See [scaling.md](scaling.md).",
+        "follow those of the one before. Clients see each as a broker. See "
+        "[operations/scaling.md](../operations/scaling.md).",
     )
     heartbeat_interval_ms: int = setting(
         "broker.heartbeat.interval.ms",
@@ -209,7 +210,8 @@ class BrokerConfig:
         "log.set.aside.bytes",
         SET_ASIDE_BYTES_MAX,
         parse_int(minimum=0),
-        "How much each log directory keeps of [records that its replicas had to give up](durability.md#records-that-"
+        "How much each log directory keeps of [records that its replicas had to give up](../internals/"
+        "durability.md#records-that-"
         "were-set-aside). At the limit, copies that were only a precaution give way; if there are none, the replica "
         "waits.",
     )

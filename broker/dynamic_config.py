@@ -25,7 +25,7 @@ from ..cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, NONE_ID
 from ..proto.problems_pb2 import ProblemKind
-from ..proto.transport.tls.certificates import TlsFiles, look_at_all
+from ..transport.tls.certificates import TlsFiles, look_at_all
 from .config import BROKER_DEFINITION, BrokerConfig
 from .listeners import ListenerSecurity
 

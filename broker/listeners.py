@@ -1,6 +1,6 @@
 """The listeners of a broker: their names, their addresses, and how clients prove there who they are.
 
-GRPC is for Klamm's clients, and NODES for other brokers (`proto/transport/node_network.py`). All others are for Kafka
+GRPC is for Klamm's clients, and NODES for other brokers (`transport/node_network.py`). All others are for Kafka
 clients, and their names are free. How a listener is protected is in `listener.security.protocol.map` (KIP-103).
 Settings for TLS and SASL apply to all listeners, or to one, which takes precedence:
 `listener.name.<name in lower case>.<setting>`.
@@ -30,8 +30,8 @@ from ..cluster.settings.tls_keys import (
 )
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
-from ..proto.transport.node_identity import NodeRole
-from ..proto.transport.node_network import NodeNetwork
+from ..transport.node_identity import NodeRole
+from ..transport.node_network import NodeNetwork
 from .host_limits import OVERRIDES, limits_by_address, parse_overrides
 from .security.sasl.config import ENABLED_MECHANISMS, MECHANISMS, MechanismConfig, OAuthConfig, SaslConfig, sasl_config
 
@@ -211,7 +211,7 @@ def check_grpc_listener(grpc: ListenerConfig, network: NodeNetwork) -> None:
     if (security.tls or security.sasl) and not (network.is_closed or NodeRole.BROKER in network.protections):
         raise KafkaConfigurationError(
             f"listener {GRPC_LISTENER}: other brokers use it, too, and cannot log in there; give them a listener "
-            f"{NODES_LISTENER} and certificates (docs/security.md), or on one machine node.socket.dir"
+            f"{NODES_LISTENER} and certificates (docs/security/index.md), or on one machine node.socket.dir"
         )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ..proto.transport.tls.certificates import Certificates
+from ..transport.tls.certificates import Certificates
 from .config import BrokerConfig
 from .groups.coordinator import GroupCoordinator
 from .kafka.listener import KafkaListener
@@ -45,7 +45,7 @@ class ReconfigurableParts:
         old, tls = self.grpc_certificates, config.grpc_security.tls
         if old is None or tls is None or (tls.files == old.files and not reads_stores):
             return None
-        from ..proto.transport.tls.grpc_credentials import check_key
+        from ..transport.tls.grpc_credentials import check_key
 
         new = tls.open(replacing=old)
         check_key(new.last_seen)

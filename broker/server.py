@@ -45,16 +45,16 @@ from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
 from ..proto.operating_system import can_share_held_port
-from ..proto.transport.cancellation import end_tasks
-from ..proto.transport.channels import broker_server, node_server, open_node_port, open_port
-from ..proto.transport.node_network import AWAITED_BROKERS_VARIABLE, SocketDirectoryError
-from ..proto.transport.shielding import shielded
-from ..proto.transport.tls.certificates import Certificates
+from ..transport.cancellation import end_tasks
+from ..transport.channels import broker_server, node_server, open_node_port, open_port
+from ..transport.node_network import AWAITED_BROKERS_VARIABLE, SocketDirectoryError
+from ..transport.shielding import shielded
+from ..transport.tls.certificates import Certificates
 from .access.client_warnings import ClientWarnings
 from .config import BROKER_DEFINITION, BrokerConfig
 from .coordination.replica_log import ReplicaStateLogs
 from .dynamic_config import DynamicConfig
-from .forwarding.forwarder import Forwarder
+from .gateway.job_streams import JobStreams
 from .groups.coordinator import GroupCoordinator
 from .groups.share.state_service import StateService
 from .kafka.context import BrokerContext, fetch_sessions
@@ -80,7 +80,7 @@ from .membership.stall_watch import StallWatch
 from .monitoring.broker_metrics import BrokerMetrics
 from .monitoring.remote_offsets import RemoteOffsets
 from .monitoring.security_metrics import security_families
-from .plain.job_streams import JobStreams
+from .peers.forwarder import Forwarder
 from .reconfiguration import ReconfigurableParts
 from .replication.replica_manager import ReplicaConfig, ReplicaManager
 from .replication.streams.high_watermarks import ask_leaders
@@ -104,8 +104,8 @@ from .workers.no_workers import NoWorkers
 from .workers.readiness import why_workers_are_missing
 
 if TYPE_CHECKING:
-    from ..proto.faults.agent import Agent
-    from .testing.ageing.commands import TimeCommands
+    from ..faults.agent.agent import Agent
+    from .faults.time_travel.commands import TimeCommands
     from .workers.processes import Workers
 
 logger = logging.getLogger(__name__)
@@ -206,10 +206,10 @@ class BrokerServer:
 
     def _prepare_testing(self, control_socket: Path) -> None:
         """No other broker imports these modules."""
-        from ..proto.faults.agent import Agent
-        from .testing.grpc_service import ServiceWithFaults
-        from .testing.kafka_routes import RoutesWithFaults
-        from .testing.plain_service import RecordsWithFaults
+        from ..faults.agent.agent import Agent
+        from .faults.grpc_service import ServiceWithFaults
+        from .faults.kafka_routes import RoutesWithFaults
+        from .faults.plain_service import RecordsWithFaults
 
         self._agent = Agent(self._config.node_id, control_socket, self._end_waits)
         self._routes = partial(RoutesWithFaults, self._agent)
@@ -221,8 +221,8 @@ class BrokerServer:
         self._lender.end_waits()
 
     async def _start_testing(self, agent: Agent) -> None:
-        from .testing.ageing.commands import TimeCommands
-        from .testing.group_commands import GroupCommands
+        from .faults.group_commands import GroupCommands
+        from .faults.time_travel.commands import TimeCommands
 
         groups = GroupCommands(self._groups)
         agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
@@ -706,7 +706,7 @@ class BrokerServer:
             login_counts=self._logins.counts,
         )
         if self._agent is not None:
-            from .testing.client_evidence import ClientEvidence
+            from .faults.client_evidence import ClientEvidence
 
             ClientEvidence(self._agent, self._kafka_context, self._is_connected)
         self._metrics = BrokerMetrics(

@@ -25,7 +25,7 @@ from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.transport.shielding import shielded
+from ..transport.shielding import shielded
 from .arguments import ConsumerArguments
 from .config import consumer_config
 from .confluent_serializers import refuse_async

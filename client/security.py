@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, get_
 from ..proto.errors import KafkaConfigurationError
 
 if TYPE_CHECKING:
-    from ..proto.transport.tls.certificates import Certificates
+    from ..transport.tls.certificates import Certificates
 
 FILE_VARIABLE: Final = "KLAMM_CLIENT_CONFIG"
 SecurityProtocol = Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
@@ -84,8 +84,8 @@ class Security:
         """What TLS needs, or None without TLS. :raises KafkaConfigurationError: a file cannot be used"""
         if not self.security_protocol.endswith("SSL"):
             return None
-        from ..proto.transport.real_time import wall_time
-        from ..proto.transport.tls.certificates import Certificates, TlsFiles
+        from ..transport.real_time import wall_time
+        from ..transport.tls.certificates import Certificates, TlsFiles
 
         own = (self.ssl_keyfile, self.ssl_certfile) if self.ssl_keyfile else (self.ssl_certfile,)
         return Certificates(

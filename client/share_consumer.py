@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import Any, Self, Unpack
 
 from ..proto.errors import IllegalStateError, KafkaError
-from ..proto.transport.shielding import shielded
+from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .config import share_consumer_config
 from .confluent_serializers import ContextCalls, refuse_async

@@ -343,7 +343,7 @@ class QuorumInfo(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that a node has reported: damage, a partition that waits, a repair. See docs/durability.md."""
+    """A node's report of damage, a partition that waits or a repair. See docs/internals/durability.md."""
 
     kind: str  # such as "damaged", "conflict" or "repaired"
     message: str  # what is wrong, and what to do

@@ -1,8 +1,8 @@
 """A partition as the controllers have committed it: its replicas, ISR, leader and epochs.
 
-Rules that hold in every committed state (docs/rules.md): the leader is in the ISR (rule 7), the ISR is a subset
-of the replicas, the eligible leader replicas (ELR, KIP-966) are replicas outside the ISR, the leader epoch never falls
-(rule 1) and the partition epoch grows with each record.
+Rules that hold in every committed state (docs/internals/rules.md): the leader is in the ISR (rule 7), the ISR is a
+subset of the replicas, the eligible leader replicas (ELR, KIP-966) are replicas outside the ISR, the leader epoch never
+falls (rule 1) and the partition epoch grows with each record.
 """
 
 from __future__ import annotations

@@ -35,8 +35,8 @@ from ..cluster.settings.setting import build, derived_from, key_of, keys_of, sec
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
-from ..proto.transport.node_identity import NodeRole
-from ..proto.transport.node_network import NodeNetwork
+from ..transport.node_identity import NodeRole
+from ..transport.node_network import NodeNetwork
 from .elections.leaderless import GRACE_MS, TIMEOUT_MS
 from .metadata_log import TAIL_RECORDS_MAX
 from .raft.contract import RaftConfig

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 
 from ..cluster.broker import Endpoint
-from ..proto.transport.node_network import NodeNetwork
+from ..transport.node_network import NodeNetwork
 
 
 async def refuses_connections(network: NodeNetwork, endpoint: Endpoint) -> bool:

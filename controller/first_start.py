@@ -31,9 +31,9 @@ from ..cluster.settings.node_config import Address
 from ..proto.controller_pb2 import DESCRIPTOR, DescribeQuorumRequest, DescribeQuorumResponse
 from ..proto.controller_pb2_grpc import ControllerStub
 from ..proto.identifiers import NONE_ID, NodeId
-from ..proto.transport.channels import address_of, controller_server, open_node_port, raft_channel
-from ..proto.transport.node_identity import NodeRole
-from ..proto.transport.node_network import TCP, NodeNetwork, SocketDirectoryError
+from ..transport.channels import address_of, controller_server, open_node_port, raft_channel
+from ..transport.node_identity import NodeRole
+from ..transport.node_network import TCP, NodeNetwork, SocketDirectoryError
 from .config import ControllerConfig
 from .raft.contract import JOIN_INSTEAD, WAY_OUT, DataFolderError
 

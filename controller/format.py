@@ -38,7 +38,7 @@ from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network
 from ..cluster.settings.providers import with_provided_values
 from ..cluster.settings.setting import keys_of, view
 from ..proto.errors import KafkaConfigurationError
-from ..proto.transport.node_identity import NodeRole
+from ..transport.node_identity import NodeRole
 from .config import BOOTSTRAP, METADATA_LOG_DIR, NODE_ID, QUORUM_ID, VOTERS, ControllerConfig
 from .first_start import check_is_new
 from .first_users import add_option, encode_users, parse_users

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from ..cluster.settings.node_config import Address
 from ..proto.identifiers import NodeId
-from ..proto.transport.node_network import NodeNetwork
+from ..transport.node_network import NodeNetwork
 from .first_start import ask
 
 PAUSE_SECONDS: Final = 1.0

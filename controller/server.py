@@ -23,9 +23,9 @@ from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
 from ..proto.identifiers import NONE_ID, NodeId
 from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
-from ..proto.transport.channels import controller_server, open_node_port
-from ..proto.transport.node_identity import NodeRole
-from ..proto.transport.node_network import SocketDirectoryError
+from ..transport.channels import controller_server, open_node_port
+from ..transport.node_identity import NodeRole
+from ..transport.node_network import SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
 from .crash_probe import refuses_connections

@@ -23,7 +23,7 @@ from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatR
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
-from ..proto.transport.cancellation import end_tasks
+from ..transport.cancellation import end_tasks
 from .elections.unclean_recovery import UncleanRecovery
 from .node_clocks import NodeClocks
 from .sessions import (

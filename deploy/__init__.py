@@ -1,1 +1,1 @@
-"""Clusters of real processes on this machine, and the `klamm` command."""
+"""Starts nodes: clusters of real processes on this machine, the container image, compose files and charts."""

@@ -75,8 +75,8 @@ class LocalCluster:
     ) -> None:
         """`data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
 
-        `settings` are any of docs/configuration.md; each goes to the nodes that need it. In `broker_config` and
-        `controller_config`, one that both roles have goes to that role only.
+        `settings` are any of docs/reference/configuration.md; each goes to the nodes that need it. In `broker_config`
+        and `controller_config`, one that both roles have goes to that role only.
 
         The brokers are assigned to the `racks` in turn. With `combined`, a broker and a controller with the same number
         are one process, as in Kafka's combined mode. This needs less memory and starts faster, but killing one also
@@ -285,7 +285,7 @@ class LocalCluster:
 
     def _apply_cluster_settings(self) -> None:
         from ..client import Admin, ConfigResource, ConfigResourceType
-        from ..proto.testing.seen_request import KIT_CLIENT_PREFIX
+        from ..faults.seen_request import KIT_CLIENT_PREFIX
 
         with Admin(**self.client_settings("klamm", ADMIN), client_id=KIT_CLIENT_PREFIX) as admin:
             admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", self._settings.cluster)])

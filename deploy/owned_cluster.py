@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..proto.transport.node_network import AWAITED_BROKERS_VARIABLE, TCP
+from ..transport.node_network import AWAITED_BROKERS_VARIABLE, TCP
 from .machine import reaper
 from .machine.cluster_processes import ClusterProcesses
 from .machine.errors import ClusterStateError

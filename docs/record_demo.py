@@ -1,4 +1,5 @@
-"""`make demo-picture`: runs `make demo-failover` in a terminal, and saves what it shows as docs/demo-failover.gif.
+"""`make demo-picture`: runs `make demo-failover` in a terminal, and saves what it shows as
+docs/images/demo-failover.gif.
 
 The picture plays at the speed of the run. It needs the font DejaVu Sans Mono (`apt install fonts-dejavu-core`).
 """
@@ -18,7 +19,7 @@ from typing import Final
 import pyte
 from PIL import Image, ImageDraw, ImageFont
 
-PICTURE: Final = Path(__file__).with_name("demo-failover.gif")
+PICTURE: Final = Path(__file__).parent / "images" / "demo-failover.gif"
 COMMAND: Final = "make demo-failover"
 COLUMNS, LINES = 100, 24
 CELL_WIDTH, CELL_HEIGHT, MARGIN = 8, 17, 12

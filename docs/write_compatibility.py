@@ -1,4 +1,5 @@
-"""Writes the tables of docs/compatibility.md. `make docs` runs it, and a test checks that the page is up to date.
+"""Writes the tables of docs/reference/compatibility.md. `make docs` runs it, and a test checks that the page is up to
+date.
 
 The list of APIs comes from broker/kafka/table.py, which brokers also use to answer ApiVersions. The versions of Apache
 Kafka 4.4 are those of its message schemas: what the kio package has, and the newer ones of derived_schemas.py.
@@ -17,7 +18,7 @@ from klamm.broker.kafka.derived_schemas import DERIVED
 from klamm.broker.kafka.table import APIS
 from klamm.controller.config import CONTROLLER_DEFINITION
 
-PAGE: Final = Path(__file__).with_name("compatibility.md")
+PAGE: Final = Path(__file__).parent / "reference" / "compatibility.md"
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 _REMARKS: Final = {
@@ -27,10 +28,10 @@ _REMARKS: Final = {
     "describe_share_group_offsets": "start offset and lag come from the leader of the partition",
     "produce": "record batches with magic 2 only",
     "fetch": "with fetch sessions (KIP-227), closest replica (KIP-392) and leader hints (KIP-951)",
-    "consumer_group_heartbeat": "KIP-848; see [Consumer groups](consumer-groups.md)",
+    "consumer_group_heartbeat": "KIP-848; see [Consumer groups](../internals/consumer-groups.md)",
     "share_group_heartbeat": "KIP-932; the response to a join has the partitions",
     "share_fetch": "ignores the batch size; may send only the lent part of a large batch",
-    "streams_group_heartbeat": "KIP-1071; see [Kafka Streams](consumer-groups.md#kafka-streams)",
+    "streams_group_heartbeat": "KIP-1071; see [Kafka Streams](../internals/consumer-groups.md#kafka-streams)",
     "get_telemetry_subscriptions": "returns an empty subscription (KIP-714)",
     "push_telemetry": "checks the metrics and ignores them (KIP-714)",
     "sasl_handshake": "on a listener without SASL it returns ILLEGAL_SASL_STATE, like Kafka",

@@ -27,7 +27,8 @@ from klamm.controller.config import CONTROLLER_DEFINITION
 Fate = Ignored | Refused | None  # None: honoured
 
 PAGES: Final = tuple(
-    Path(__file__).with_name(name) for name in ("configuration.md", "kafka-settings.md", "dynamic-settings.md")
+    Path(__file__).parent / name
+    for name in ("reference/configuration.md", "reference/kafka-settings.md", "operations/dynamic-settings.md")
 )
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
@@ -147,7 +148,8 @@ def group_settings() -> str:
             default = _default(name, None if key.default is None else key.parse(key.default))
             rows.append(f"| `{name}` | {default} | {limits} | {key.documentation} |")
     return (
-        "\n".join(rows) + "\n\nKafka's [other settings of groups](kafka-settings.md#groups) are checked and stored.\n"
+        "\n".join(rows)
+        + "\n\nKafka's [other settings of groups](../reference/kafka-settings.md#groups) are checked and stored.\n"
     )
 
 

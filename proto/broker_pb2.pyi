@@ -4380,7 +4380,7 @@ class ClientWarningDescription(_message.Message):
     FIRST_TIME_MS_FIELD_NUMBER: _builtins.int
     LAST_TIME_MS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """such as "weak_acks"; docs/client-warnings.md lists them"""
+    """such as "weak_acks"; docs/testing/client-warnings.md lists them"""
     client_id: _builtins.str
     library: _builtins.str
     """this field and the next five are about the last occurrence; "": not known"""

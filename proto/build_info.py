@@ -1,4 +1,4 @@
-"""Which of the two builds runs: the compiled one, or pure Python (docs/builds.md).
+"""Which of the two builds runs: the compiled one, or pure Python (docs/reference/builds.md).
 
 A build compiles either all modules that setup.py lists or none, so one of them tells. It is looked up but not imported:
 an import would load the whole compiled library, which `klamm --version` and `klamm --help` do not need.

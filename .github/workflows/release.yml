@@ -50,7 +50,7 @@ jobs:
           python -m build
           twine check --strict dist/*
           python -m pip install "dist/klamm-$VERSION-py3-none-any.whl"
-          python -I tests/builds/check_install.py pure
+          python -I tests/packaging/builds/check_install.py pure
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: package-source

@@ -72,4 +72,4 @@ jobs:
           python -m pytest tests/unit/client/consume tests/unit/client/network tests/unit/client/produce
           tests/unit/proto/records --ignore tests/unit/client/consume/test_compacted_logs.py -m "not slow" -k "not forked_child"
       - name: Test that the commands load, and that those for servers ask for WSL
-        run: python -m pytest tests/imitation/windows/clients.py -k "not test_the_sdk and not test_client_commands"
+        run: python -m pytest tests/packaging/imitation/windows/clients.py -k "not test_the_sdk and not test_client_commands"

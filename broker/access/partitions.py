@@ -36,7 +36,7 @@ from ..replication.transactions.verification import ProducerTransaction
 
 if TYPE_CHECKING:
     from ...cluster.security.access_rules import AccessRules
-    from ..log.producer_entry import ProducerEntry
+    from ..log.producers.producer_entry import ProducerEntry
     from ..replication.replica_manager import ReplicaManager
     from .client import Client
     from .client_watch import ClientWatch

@@ -15,8 +15,8 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.topic_config import default_replication_factor
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.shielding import shielded
+from ...transport.cancellation import end_tasks
+from ...transport.shielding import shielded
 from .keys import partition_of
 
 logger = logging.getLogger(__name__)

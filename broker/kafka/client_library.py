@@ -154,7 +154,7 @@ CLIENT_CASES: Final = (
         name="unknown-producer",
         library="librdkafka",
         versions="2.16",
-        file="broker/log/producer_state.py",
+        file="broker/log/producers/producer_state.py",
         what="At a later leader a new producer must begin at sequence 0. An ack would count for lost batches.",
         test="test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
     ),

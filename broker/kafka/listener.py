@@ -25,8 +25,8 @@ from .unauthenticated_limits import UnauthenticatedLimits
 
 if TYPE_CHECKING:
     from ...cluster.settings.tls_keys import TlsConfig
-    from ...proto.transport.tls.certificates import Certificates
-    from ...proto.transport.tls.ssl_contexts import ServerContexts
+    from ...transport.tls.certificates import Certificates
+    from ...transport.tls.ssl_contexts import ServerContexts
     from ..security.sasl.config import SaslConfig
     from ..security.sasl.mechanisms import Mechanisms
 
@@ -172,7 +172,7 @@ class KafkaListener:
 
 
 def _open_tls(tls: TlsConfig, replacing: Certificates | None = None) -> ServerContexts:
-    from ...proto.transport.tls.ssl_contexts import ServerContexts
+    from ...transport.tls.ssl_contexts import ServerContexts
 
     return ServerContexts(tls.open(replacing), tls.client_auth, tls.configure)
 

@@ -97,7 +97,7 @@ def find_route(key: int, version: int) -> Route:
 
 
 class Routes:
-    """Where one connection finds its handlers. A broker of a test cluster wraps them (`broker/testing/`)."""
+    """Where one connection finds its handlers. A broker of a test cluster wraps them (`broker/faults/`)."""
 
     __slots__ = ()
 

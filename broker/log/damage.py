@@ -26,11 +26,11 @@ from .epoch_cache import EpochCache
 from .errors import LogCorruptError, UnrepairableError
 from .log_storage import LogStorage
 from .offset_gaps import OffsetGaps
+from .recovery.wrong_segment import LogKnowledge, begins_as_another, believable_bytes, set_file_aside
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
 from .segments.segment_scan import SegmentScan, WholeBatch
-from .wrong_segment import LogKnowledge, begins_as_another, believable_bytes, set_file_aside
 
 logger = logging.getLogger(__name__)
 

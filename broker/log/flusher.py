@@ -13,11 +13,11 @@ from contextlib import suppress
 from ...cluster.process.file_system import sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from ...proto.transport.shielding import shielded
-from .aborted_transactions import AbortedTransactions
+from ...transport.shielding import shielded
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .errors import DescriptorsExhaustedError, lacks_descriptors
 from .log_storage import LogStorage
+from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .truncation_mark import TruncationMark

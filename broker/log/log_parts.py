@@ -7,15 +7,15 @@ from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
 from ...proto.value import Value
-from .aborted_transactions import AbortedTransactions
 from .damage import FoundDamage
 from .epoch_cache import EpochCache
 from .leader_epochs import LeaderEpochs
 from .log_reader import LogReader
 from .offset_gaps import OffsetGaps
 from .old_segments import OldSegments
-from .producer_snapshots import ProducerSnapshots
-from .producer_state import ProducerStates
+from .producers.aborted_transactions import AbortedTransactions
+from .producers.producer_snapshots import ProducerSnapshots
+from .producers.producer_state import ProducerStates
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .start_mark import StartMark

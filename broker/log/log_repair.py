@@ -23,15 +23,15 @@ from ...cluster.process.file_system import sync_file, write_all
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
-from ...proto.transport.shielding import to_the_end
+from ...transport.shielding import to_the_end
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
+from .recovery.wrong_segment import set_file_aside
 from .repair_piece import Piece, epochs_with
 from .segments.descriptor_pool import DescriptorPool
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
 from .segments.segment_copy import COPY_SUFFIX, Patch, copy_segment
 from .segments.segment_scan import UNREADABLE, DamagedRange, is_damage
-from .wrong_segment import set_file_aside
 
 logger = logging.getLogger(__name__)
 

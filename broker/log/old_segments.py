@@ -14,12 +14,12 @@ from typing import Final
 
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from .aborted_transactions import AbortedTransactions
 from .errors import lacks_descriptors
 from .log_config import LogConfig
 from .log_reader import LogReader
 from .log_storage import LogStorage
-from .producer_snapshots import ProducerSnapshots
+from .producers.aborted_transactions import AbortedTransactions
+from .producers.producer_snapshots import ProducerSnapshots
 from .retention import SegmentAge, deletable_segments
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList

@@ -50,8 +50,8 @@ from .log_storage import LogStorage
 from .lost_files import LostFiles
 from .offset_gaps import OffsetGaps, lacks_records
 from .old_segments import OldSegments
-from .open_transactions import AbortedTransaction
 from .presumed_id import PresumedId
+from .producers.open_transactions import AbortedTransaction
 from .removal_marks import RemovalMarks
 from .segment_roller import SegmentRoller
 from .segments.batch_time import FindFirst, first_record_at

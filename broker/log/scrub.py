@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from ...cluster.process.file_system import FileSystem
-from ...proto.transport.shielding import to_the_end
+from ...transport.shielding import to_the_end
 from .epoch_cache import EpochCache
 from .partition_log import PartitionLog
 from .segments.segment import Segment

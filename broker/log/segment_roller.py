@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from .log_config import LogConfig
 from .log_storage import LogStorage
-from .producer_snapshots import ProducerSnapshots
-from .producer_state import ProducerStates
+from .producers.producer_snapshots import ProducerSnapshots
+from .producers.producer_state import ProducerStates
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 

@@ -18,10 +18,10 @@ from .leader_epochs import LeaderEpochs
 from .log_parts import LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
+from .recovery.wrong_segment import outer_headers
 from .removal_marks import RemovalMarks
 from .segments.segment import Segment
 from .segments.segment_summary import NOT_COUNTED, SegmentSummary, read_summary
-from .wrong_segment import outer_headers
 
 logger = logging.getLogger(__name__)
 

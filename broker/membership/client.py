@@ -26,9 +26,9 @@ from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.channels import address_of, controller_channel
-from ...proto.transport.node_network import TCP, NodeNetwork
+from ...transport.cancellation import end_tasks
+from ...transport.channels import address_of, controller_channel
+from ...transport.node_network import TCP, NodeNetwork
 
 if TYPE_CHECKING:
     from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers

@@ -26,8 +26,8 @@ from ...cluster.image import Endpoint, MetadataImage
 from ...proto.identifiers import BrokerId
 from ...proto.replication_pb2 import HighWatermarksRequest
 from ...proto.replication_pb2_grpc import ReplicationStub
-from ...proto.transport.channels import replica_channel
-from ...proto.transport.node_network import NodeNetwork
+from ...transport.channels import replica_channel
+from ...transport.node_network import NodeNetwork
 
 logger = logging.getLogger(__name__)
 

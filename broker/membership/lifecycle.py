@@ -33,7 +33,7 @@ from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeat
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, KafkaTimeoutError, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.problems_pb2 import ProblemReport
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 from .registration import Registration
 

@@ -28,8 +28,8 @@ from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.channels import error_number
+from ...transport.cancellation import end_tasks
+from ...transport.channels import error_number
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 
 logger = logging.getLogger(__name__)

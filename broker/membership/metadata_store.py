@@ -25,8 +25,8 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition, topic_id_of
 from ...proto.metadata_pb2 import MetadataPosition
 from ...proto.recovery_pb2 import MetadataCopy
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.shielding import shielded
+from ...transport.cancellation import end_tasks
+from ...transport.shielding import shielded
 
 logger = logging.getLogger(__name__)
 

@@ -19,8 +19,8 @@ from ...cluster.clock import Clock
 from ...proto.controller_pb2 import ReportStallRequest
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.identifiers import BrokerId
-from ...proto.transport.channels import blocking_controller_channel
-from ...proto.transport.node_network import NodeNetwork
+from ...transport.channels import blocking_controller_channel
+from ...transport.node_network import NodeNetwork
 from .lifecycle import SentHeartbeat
 
 _LATE_INTERVALS: Final = 1.5

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, label
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupType
 from .partition_metrics import labels_of

@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset, TopicPartition
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.node_network import NodeNetwork
+from ...transport.cancellation import end_tasks
+from ...transport.node_network import NodeNetwork
 from ..replication.streams.high_watermarks import ask_leaders
 
 

@@ -24,8 +24,8 @@ from .partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .purgatory import WaitingFetch
 
 if TYPE_CHECKING:
-    from ..log.open_transactions import AbortedTransaction
     from ..log.partition_log import PartitionLog
+    from ..log.producers.open_transactions import AbortedTransaction
     from .leader_replica import LeaderReplica
     from .partition import Partition
     from .partitions import Partitions

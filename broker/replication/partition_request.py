@@ -19,7 +19,7 @@ from ...proto.value import Value
 from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
-    from ..log.open_transactions import AbortedTransaction
+    from ..log.producers.open_transactions import AbortedTransaction
 
 ACKS_ALL: Final = -1
 

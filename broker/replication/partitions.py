@@ -21,7 +21,7 @@ from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
 from ..log.errors import DescriptorsExhaustedError, DiskFullError

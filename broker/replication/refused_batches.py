@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId
 from ...proto.records.batch import RecordBatchHeader
-from ..log.producer_state import ProducerStates
+from ..log.producers.producer_state import ProducerStates
 
 FORGOTTEN_AFTER_MS: Final = 10_000
 """Clients retry within about a second."""

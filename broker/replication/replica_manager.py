@@ -17,7 +17,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition
 from ..log.disks.log_dirs import LogDirs
-from ..log.producer_state import ProducerEntry
+from ..log.producers.producer_state import ProducerEntry
 from .fetch import Reader
 from .large_responses import LargeResponses
 from .offset_lookup import OffsetLookup, epoch_end_offset

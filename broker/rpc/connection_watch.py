@@ -22,7 +22,7 @@ from typing import Final
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import normal_host
-from ...proto.transport.local_sockets import open_descriptors
+from ...transport.local_sockets import open_descriptors
 from ..listeners import GrpcLimits
 from .peer import peer_address
 

@@ -16,7 +16,7 @@ import grpc.aio
 from ...proto import broker_pb2, records_pb2
 from ...proto.errors import InvalidRequestError
 from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY
-from ...proto.transport.ended_calls import read
+from ...transport.ended_calls import read
 from .entry_count import has_lists, has_more_entries
 from .errors import Context, abort_with
 

@@ -9,7 +9,7 @@ import grpc
 
 from ...proto.access_control import Operation
 from ...proto.errors import ERROR_CODE_KEY, ERROR_TABLE, ErrorCode, KafkaError
-from ...proto.transport.ended_calls import Context, end_call
+from ...transport.ended_calls import Context, end_call
 
 __all__ = ["Context", "abort", "abort_with", "abort_without", "check_count", "ending_with"]
 

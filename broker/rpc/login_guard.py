@@ -14,9 +14,9 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from ...proto.transport.channels import CLIENT_CALLS_MAX
-from ...proto.transport.ended_calls import end_call, read, read_single, unread
-from ...proto.transport.node_identity import HEALTH_CHECK
+from ...transport.channels import CLIENT_CALLS_MAX
+from ...transport.ended_calls import end_call, read, read_single, unread
+from ...transport.node_identity import HEALTH_CHECK
 from ..security.sasl.exchange import LoginError
 from .errors import Context
 from .logins import GrpcLogins

@@ -24,8 +24,8 @@ from ...cluster.security.acls import normal_host
 from ...proto import broker_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER
-from ...proto.transport.ended_calls import end_call
-from ...proto.transport.login_metadata import LoginMessage, bearer_token
+from ...transport.ended_calls import end_call
+from ...transport.login_metadata import LoginMessage, bearer_token
 from ..listeners import ListenerSecurity
 from ..security.identity import ClientIdentity, identify
 from ..security.login_counts import LoginCounts

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 from ...proto import broker_pb2
 from ...proto.errors import ErrorCode, InvalidRequestError, RequestTimedOutError
-from ...proto.transport.ended_calls import read
+from ...transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError
 

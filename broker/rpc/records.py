@@ -14,12 +14,12 @@ from ...cluster.clock import Clock
 from ...cluster.process.monitoring.metrics import Histogram
 from ...proto import broker_pb2, records_pb2, records_pb2_grpc
 from ...proto.errors import KafkaError
-from ...proto.transport.ended_calls import end_call, read
-from ..forwarding.forwarder import Forwarder
-from ..plain import reading
-from ..plain.caller import Caller
-from ..plain.job_streams import JobStreams
-from ..plain.publishing import Publication, PublishBudget, check_publish, failure_of
+from ...transport.ended_calls import end_call, read
+from ..gateway import reading
+from ..gateway.caller import Caller
+from ..gateway.job_streams import JobStreams
+from ..gateway.publishing import Publication, PublishBudget, check_publish, failure_of
+from ..peers.forwarder import Forwarder
 from .errors import Context, abort_with, ending_with
 from .service import BrokerService
 from .throttling import while_logged_in

@@ -26,7 +26,7 @@ from ...proto.identifiers import (
     TopicPartition,
     optional_topic_id,
 )
-from ...proto.transport.login_metadata import STREAM_ACCEPTED
+from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings
 from ..access.partitions import ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle

@@ -7,7 +7,7 @@ from typing import Final
 
 from ...cluster.security.acls import ANONYMOUS, normal_host
 from ...cluster.security.principal_rules import PrincipalRule, user_name
-from ...proto.transport.tls.names import certificate_subject
+from ...transport.tls.names import certificate_subject
 from .sasl.exchange import LoginError
 
 

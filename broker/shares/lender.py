@@ -17,7 +17,7 @@ from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.eager_start import start_eagerly
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, TopicIdPartition
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..coordination.metadata_refresh import MetadataRefresh
 from .cut_batches import CutBatches
 from .state_writer import StateWriter
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ...cluster.group_settings import GroupSettings
     from ...cluster.image import MetadataImage
     from ..coordination.state_topic import Submit
-    from ..forwarding.forwarder import Forwarder
+    from ..peers.forwarder import Forwarder
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
     from ..replication.replica_manager import ReplicaManager

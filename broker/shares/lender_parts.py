@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from ...proto.identifiers import TopicIdPartition
     from ..coordination.metadata_refresh import MetadataRefresh
     from ..coordination.state_topic import Submit
-    from ..forwarding.forwarder import Forwarder
+    from ..peers.forwarder import Forwarder
     from ..replication.replica_manager import ReplicaManager
     from .cut_batches import CutBatches
     from .lending import AcknowledgeType

@@ -15,7 +15,7 @@ from ...proto.share_state_pb2 import (
     ShareStateRequest,
     ShareStateResponse,
 )
-from ..forwarding.links import Links, ask
+from ..peers.links import Links, ask
 from .lending import Progress
 
 AskBroker = Callable[[BrokerId, ShareStateRequest, int], Awaitable[ShareStateResponse]]

@@ -20,7 +20,7 @@ import grpc.aio
 
 from ...proto.errors import NetworkError
 from ...proto.transactions_pb2 import TransactionRequest, TransactionResponse
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 
 logger = logging.getLogger(__name__)
 

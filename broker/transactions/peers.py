@@ -26,8 +26,8 @@ from ...proto.transactions_pb2 import (
     WriteMarkersRequest,
 )
 from ...proto.transactions_pb2_grpc import TransactionsStub
-from ...proto.transport.channels import transaction_channel
-from ...proto.transport.node_network import TCP, NodeNetwork
+from ...transport.channels import transaction_channel
+from ...transport.node_network import TCP, NodeNetwork
 from ..replication.transactions.verification import AddedPartition, VerificationRequest
 from .marker_writer import EndedTransaction
 from .peer_stream import PeerStream

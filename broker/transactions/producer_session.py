@@ -19,7 +19,7 @@ from .metadata import ProducerIdAndEpoch
 
 SILENCE_MS: Final = 10_000
 """A connection without a heartbeat for this long was dead before it broke. Clients send one every 3 s, and gRPC needs
-15 s to give up a silent connection (`proto/transport/channels.py`)."""
+15 s to give up a silent connection (`transport/channels.py`)."""
 
 
 @dataclass(slots=True, eq=False)

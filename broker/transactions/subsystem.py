@@ -10,7 +10,7 @@ from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
-from ...proto.transport.node_network import TCP, NodeNetwork
+from ...transport.node_network import TCP, NodeNetwork
 from ..coordination.state_log import StateLogs
 from ..coordination.state_topic import Submit
 from ..replication.transactions.verification import VerificationRequest

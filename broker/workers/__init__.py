@@ -1,1 +1,3 @@
-"""Lets one broker use several cores: it starts processes that own partitions, as brokers do (docs/scaling.md)."""
+"""Lets one broker use several cores: it starts processes that own partitions, as brokers do
+(docs/operations/scaling.md).
+"""

@@ -16,8 +16,8 @@ from typing import Final
 from ...cluster.settings.node_config import PORT_MAX, Address
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import WORKER_ID_STEP, worker_ids
-from ...proto.transport.node_identity import NodeName, NodeRole, node_names
-from ...proto.transport.node_network import NodeNetwork
+from ...transport.node_identity import NodeName, NodeRole, node_names
+from ...transport.node_network import NodeNetwork
 
 NUM_WORKERS: Final = "num.workers"
 

@@ -20,7 +20,7 @@ from ...proto.errors import (
 from ...proto.identifiers import TopicPartition
 from ...proto.records import codec as record_codec
 from ...proto.records.batch import RecordBatchHeader
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..config import ConsumerConfig
 from ..confluent_serializers import context_calls
 from ..network.backoff import Backoff

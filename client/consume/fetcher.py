@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchRequest, PartitionFetchResponse
 from ...proto.errors import CorruptRecordError, ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..config import ConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient

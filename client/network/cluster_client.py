@@ -23,8 +23,8 @@ from ...proto.errors import (
     SaslAuthenticationFailedError,
     UnsupportedSaslMechanismError,
 )
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.shielding import shielded
+from ...transport.cancellation import end_tasks
+from ...transport.shielding import shielded
 from ..config import CommonConfig
 from ..structs import BrokerAddress
 from .backoff import Backoff

@@ -24,8 +24,8 @@ from ...proto.errors import (
     RequestTimedOutError,
     error_for,
 )
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.shielding import shielded
+from ...transport.cancellation import end_tasks
+from ...transport.shielding import shielded
 from ..structs import BrokerAddress
 from .backoff import Backoff
 from .cluster_client import ClusterClient

@@ -13,9 +13,9 @@ import grpc.aio
 
 from ...proto.broker_pb2 import LoginRequest, LoginResponse
 from ...proto.errors import ErrorCode, RequestTimedOutError, SaslAuthenticationFailedError
-from ...proto.transport.channels import error_number
-from ...proto.transport.login_metadata import LoginMessage
-from ...proto.transport.real_time import is_wall_time_faked
+from ...transport.channels import error_number
+from ...transport.login_metadata import LoginMessage
+from ...transport.real_time import is_wall_time_faked
 from ..security import OAUTHBEARER, Security
 from .scram import ScramLogin
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from ...proto.errors import KafkaError
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from .backoff import Backoff
 from .cluster_client import ClusterClient
 

@@ -31,7 +31,7 @@ async def ask_controller(address: str, timeout_ms: float) -> DescribeQuorumRespo
     """Returns the response as it came. :raises KafkaError: see `describe_quorum`"""
     from ...proto.controller_pb2 import DescribeQuorumRequest
     from ...proto.controller_pb2_grpc import ControllerStub
-    from ...proto.transport.channels import client_channel
+    from ...transport.channels import client_channel
     from .transport import call
 
     async with client_channel(address) as channel:

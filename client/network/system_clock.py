@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from ...proto.transport.real_time import monotonic_ns
+from ...transport.real_time import monotonic_ns
 
 
 class SystemClock:

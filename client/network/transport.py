@@ -36,9 +36,9 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.records_pb2_grpc import RecordsStub
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.channels import client_channel, error_number
-from ...proto.transport.real_time import is_wall_time_faked
+from ...transport.cancellation import end_tasks
+from ...transport.channels import client_channel, error_number
+from ...transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
 from .login import ClientLogin, LoggedInStub

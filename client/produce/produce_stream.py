@@ -28,8 +28,8 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.login_metadata import STREAM_ACCEPTED
+from ...transport.cancellation import end_tasks
+from ...transport.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call

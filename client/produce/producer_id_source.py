@@ -10,7 +10,7 @@ from typing import Final
 from ...proto.broker_pb2 import InitProducerIdRequest
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import NONE_ID
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 
 logger = logging.getLogger(__name__)

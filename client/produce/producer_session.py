@@ -15,7 +15,7 @@ from typing import Final
 
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
 from ...proto.errors import ErrorCode, KafkaError, UnsupportedVersionError
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..network.backoff import Backoff
 from ..network.coordinator import CoordinatorClient
 

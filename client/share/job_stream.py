@@ -13,7 +13,7 @@ import grpc.aio
 from ...proto import records_pb2 as pb
 from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
 from ..structs import BrokerAddress

@@ -19,7 +19,7 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownServerError,
 )
-from ...proto.transport.cancellation import end_tasks
+from ...transport.cancellation import end_tasks
 from ..config import ShareConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient

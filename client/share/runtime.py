@@ -19,8 +19,8 @@ from typing import Final
 
 from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.shielding import shielded
+from ...transport.cancellation import end_tasks
+from ...transport.shielding import shielded
 from ..config import ShareConsumerConfig
 from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock

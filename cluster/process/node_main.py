@@ -25,9 +25,9 @@ from typing import Any, Final, Protocol, TypeVar
 from ... import __version__
 from ...proto.build_info import BUILD, VERSION_LINE
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.local_sockets import close_connections_to_nodes
-from ...proto.transport.node_network import NodeNetwork
-from ...proto.transport.tls.certificates import look_at_all, watch_all
+from ...transport.local_sockets import close_connections_to_nodes
+from ...transport.node_network import NodeNetwork
+from ...transport.tls.certificates import look_at_all, watch_all
 from .allocator import return_freed_memory
 from .deferred_import import import_deferred_later
 from .grpc_threads import read_without_pool

@@ -13,7 +13,7 @@ from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
-from ...proto.transport.node_identity import NodeRole
+from ...transport.node_identity import NodeRole
 from .node_config import PORT_MAX
 from .node_listeners import is_protected
 from .node_network_keys import KEY_STORE, SOCKET_DIR

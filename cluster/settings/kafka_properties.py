@@ -14,7 +14,7 @@ from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
-from ...proto.transport.node_identity import NodeRole
+from ...transport.node_identity import NodeRole
 from .added_listeners import LOOPBACK_HOST, AddedListeners
 from .config_errors import ConfigErrors
 from .jaas_keys import JAAS_FILE, read_jaas_file
@@ -298,7 +298,7 @@ def _check_quorum_is_named(found: Mapping[str, str]) -> None:
     if _ZOOKEEPER in found and _VOTERS not in found and _SERVERS not in found:
         raise KafkaConfigurationError(
             f"{_ZOOKEEPER}: Klamm has controllers instead of ZooKeeper. Give all nodes the same list of one or three "
-            f"of them, such as {_VOTERS}=1@host1:9093, and start those as combined nodes (docs/operations.md)"
+            f"of them, such as {_VOTERS}=1@host1:9093, and start those as combined nodes (docs/operations/index.md)"
         )
 
 

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.node_identity import NodeRole
+from ...transport.node_identity import NodeRole
 from ..security.acls import ANONYMOUS
 from ..security.jaas import LoginModule, modules_text, parse_modules, plain_module, plain_users
 from .jaas_keys import JAAS_CONFIG

@@ -9,9 +9,9 @@ from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import NODES_LISTENER
-from ...proto.transport.node_identity import NodeRole, own_name
-from ...proto.transport.node_network import NodeNetwork
-from ...proto.transport.tls.certificates import Certificates, TlsFiles, TlsStores
+from ...transport.node_identity import NodeRole, own_name
+from ...transport.node_network import NodeNetwork
+from ...transport.tls.certificates import Certificates, TlsFiles, TlsStores
 from ..security.authorization import Authorization
 from .node_config import Address, ConfigValues, parse_text
 from .node_protection_keys import NODE_LISTENER_PREFIX, node_protections
@@ -38,7 +38,7 @@ class NodeNetworkConfig:
         parse_text,
         "If nodes run on several machines: the PEM file with this node's private key, its certificate, and the "
         "certificates of those who issued it. Nodes then encrypt what they say to each other, and prove who they are "
-        "([security.md](security.md)). The file is read again when it changes.",
+        "([security/index.md](../security/index.md)). The file is read again when it changes.",
     )
     key_password: str | None = setting(
         f"{_PREFIX}.key.password",
@@ -83,7 +83,7 @@ def node_network(
         return NodeNetwork(protections=node_protections(properties or {}, build(Authorization, values), role))
     if key_store is None or trust_store is None:
         missing = KEY_STORE if key_store is None else _TRUST_STORE
-        raise KafkaConfigurationError(f"{missing.name} is required, too; docs/security.md shows what nodes need")
+        raise KafkaConfigurationError(f"{missing.name} is required, too; docs/security/index.md shows what nodes need")
     return network_with_certificates(Path(key_store), Path(trust_store), role, node_id, given.key_password)
 
 
@@ -98,8 +98,8 @@ def network_with_certificates(
 
     def check(stores: TlsStores) -> None:
         """Called again for new certificates. They must be of the same node, and other nodes must accept them."""
-        from ...proto.transport.tls.grpc_credentials import check_key
-        from ...proto.transport.tls.self_check import check_trust
+        from ...transport.tls.grpc_credentials import check_key
+        from ...transport.tls.self_check import check_trust
 
         if stores.key_store is None:
             raise KafkaConfigurationError(f"{key_store}: has no private key")
@@ -135,5 +135,5 @@ def open_to_nodes(network: NodeNetwork, role: NodeRole, listen: Address) -> str 
         return None
     return (
         f"Open to the network: {impostors} the port at which {role}s serve other nodes can pose as a node, read all "
-        "data and lose acknowledged records. See docs/security.md."
+        "data and lose acknowledged records. See docs/security/index.md."
     )

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.node_identity import NodeRole
-from ...proto.transport.node_protection import NodeProtection, login_token, without_authority
-from ...proto.transport.tls.certificates import Certificates, TlsStores
+from ...transport.node_identity import NodeRole
+from ...transport.node_protection import NodeProtection, login_token, without_authority
+from ...transport.tls.certificates import Certificates, TlsStores
 from ..security.acls import USER_PREFIX
 from ..security.authorization import Authorization
 from ..security.jaas import parse_modules, plain_users
@@ -78,7 +78,7 @@ def _protection(values: ConfigValues, authorization: Authorization) -> NodeProte
     token = next(iter(tokens), None)
     if not given.protocol.endswith("SSL"):
         return without_authority(tokens)
-    from ...proto.transport.tls.server_identities import ServerIdentities
+    from ...transport.tls.server_identities import ServerIdentities
 
     has_client_auth = given.client_auth is not ssl.CERT_NONE
     certificates = _certificates(values, has_client_auth=has_client_auth)
@@ -107,8 +107,8 @@ def _tokens(jaas: str, authorization: Authorization) -> tuple[str, ...]:
 
 
 def _certificates(values: ConfigValues, *, has_client_auth: bool) -> Certificates:
-    from ...proto.transport.tls.grpc_credentials import check_key
-    from ...proto.transport.tls.self_check import check_trust
+    from ...transport.tls.grpc_credentials import check_key
+    from ...transport.tls.self_check import check_trust
 
     files = tls_files(values)
     if has_client_auth and not (files.key_store and files.trust_store):
@@ -127,7 +127,7 @@ def _certificates(values: ConfigValues, *, has_client_auth: bool) -> Certificate
 
 
 def _is_good_for_callers(stores: TlsStores) -> bool:
-    from ...proto.transport.tls.self_check import check_trust
+    from ...transport.tls.self_check import check_trust
 
     if stores.key_store is None or stores.trust_store is None:
         return False

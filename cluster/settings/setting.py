@@ -8,7 +8,7 @@
     build(CleanerConfig, values).backoff_ms
 
 The field's default is the key's default, so `CleanerConfig()` equals the result of an empty file. The order of the
-fields is the order in docs/configuration.md and in error messages.
+fields is the order in docs/reference/configuration.md and in error messages.
 """
 
 from __future__ import annotations

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.tls.certificates import Certificates, Source, TlsFiles, TlsStores
-from ...proto.transport.tls.names import CertificateNames
+from ...transport.tls.certificates import Certificates, Source, TlsFiles, TlsStores
+from ...transport.tls.names import CertificateNames
 from ..security.principal_rules import PrincipalRule, parse_principal_rules
 from .cipher_suites import CipherSuites
 from .node_config import ConfigValues, parse_bool, parse_text

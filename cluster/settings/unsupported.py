@@ -2,7 +2,7 @@
 
 A setting that only tunes Kafka, or belongs to something that Klamm does without, is ignored, and the log says so. One
 whose loss would weaken safety or security is refused, with what to do. A declared key always takes precedence over
-these tables. docs/kafka-settings.md is generated from them.
+these tables. docs/reference/kafka-settings.md is generated from them.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _IGNORED: Final = {
     "tunes Kafka's replication; Klamm's followers get records of any size over streams": """
         num.replica.fetchers replica.fetch. replica.high.watermark.checkpoint.interval.ms replica.socket.
     """,
-    "tunes Kafka's metadata log; Klamm's has [settings of its own](configuration.md#controllers)": """
+    "tunes Kafka's metadata log; Klamm's has [settings of its own](../reference/configuration.md#controllers)": """
         controller.quorum.append.linger.ms controller.quorum.election.backoff.max.ms
         controller.quorum.election.timeout.ms controller.quorum.fetch. controller.quorum.request.timeout.ms
         controller.quorum.retry.backoff.ms internal.metadata. metadata.log.max. metadata.log.segment. metadata.max.
@@ -62,7 +62,7 @@ _IGNORED: Final = {
     "tunes the windows in which Kafka measures rates; the quotas themselves apply": """
         alter.log.dirs.replication.quota.window. controller.quota.window. quota.window. replication.quota.window.
     """,
-    "tunes Kafka's metrics; Klamm serves [its own](monitoring.md)": """
+    "tunes Kafka's metrics; Klamm serves [its own](../operations/monitoring.md)": """
         kafka.metrics. metric.reporters metrics.num.samples metrics.recording.level metrics.sample.window.ms
         telemetry.max.bytes
     """,
@@ -84,7 +84,8 @@ _IGNORED: Final = {
     "Klamm issues no delegation tokens": "delegation.token.",
     "Klamm has no Kerberos, and refuses the mechanism GSSAPI": "sasl.kerberos.",
     "Klamm has none of Kafka's unstable features": "transaction.two.phase.commit.enable unstable.",
-    "is for a broker that logs in at others; [nodes need no more](security.md#the-settings-of-kafka) than a secret": """
+    "is for a broker that logs in at others; "
+    "[nodes need no more](../security/index.md#the-settings-of-kafka) than a secret": """
         sasl.client.callback.handler.class sasl.login. sasl.oauthbearer.assertion. sasl.oauthbearer.client.credentials.
         sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url
     """,
@@ -98,10 +99,12 @@ _IGNORED: Final = {
 }
 
 _NO_CODE: Final = "Klamm runs no code that settings name"
-_NO_POLICY: Final = Refused(f"{_NO_CODE}; remove it, and limit who may change topics with ACLs (docs/access.md)")
+_NO_POLICY: Final = Refused(
+    f"{_NO_CODE}; remove it, and limit who may change topics with ACLs (docs/security/access.md)"
+)
 _REFUSED: Final = {
     "alter.config.policy.class.name": _NO_POLICY,
-    "client.quota.callback.class": Refused(f"{_NO_CODE}; remove it, and set quotas (docs/access.md)"),
+    "client.quota.callback.class": Refused(f"{_NO_CODE}; remove it, and set quotas (docs/security/access.md)"),
     "controller.quorum.auto.join.enable": Refused(
         "remove it, and give a new controller its vote with `klamm controller add`", "false"
     ),

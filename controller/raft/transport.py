@@ -21,9 +21,9 @@ from ...proto.clock_pb2 import ClockStamp
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
-from ...proto.transport.cancellation import end_tasks
-from ...proto.transport.channels import address_of, raft_channel
-from ...proto.transport.node_network import TCP, NodeNetwork
+from ...transport.cancellation import end_tasks
+from ...transport.channels import address_of, raft_channel
+from ...transport.node_network import TCP, NodeNetwork
 from .contract import JOIN_INSTEAD
 
 logger = logging.getLogger(__name__)

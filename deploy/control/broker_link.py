@@ -10,7 +10,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any, Final
 
-from ...proto.testing.messages import encode
+from ...faults.messages import encode
 from ..machine.reaper import process_is_stopped
 
 SEND_SECONDS_MAX: Final = 5.0

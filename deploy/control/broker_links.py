@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from ...proto.testing.messages import ADVANCES_FILE
-from ...proto.transport.node_network import SocketDirectoryError, make_private
+from ...faults.messages import ADVANCES_FILE
+from ...transport.node_network import SocketDirectoryError, make_private
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from .broker_link import BrokerLink, Reply
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Final, Protocol, Self
 
-from ...proto.testing.fault_rule import FaultRule
-from ...proto.testing.seen_request import SeenRequest
+from ...faults.fault_rule import FaultRule
+from ...faults.seen_request import SeenRequest
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from ..machine.polling import monotonic, pause
 from ..machine.waiting import WAIT_SECONDS_MAX, blocked_loop_hint, timed_out

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from ...proto.testing.fault_rule import FaultRule
-from ...proto.testing.seen_request import SeenRequest
+from ...faults.fault_rule import FaultRule
+from ...faults.seen_request import SeenRequest
 
 _WRITES: Final = frozenset({
     "Produce", "OffsetCommit", "TxnOffsetCommit", "InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn",

@@ -8,8 +8,8 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final
 
-from ...proto.testing.fault_rule import FaultRule
-from ...proto.testing.seen_request import SeenRequest
+from ...faults.fault_rule import FaultRule
+from ...faults.seen_request import SeenRequest
 from ..machine.control_process import command_socket
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from ..machine.layout import ClusterLayout

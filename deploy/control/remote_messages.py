@@ -10,8 +10,8 @@ import json
 from dataclasses import fields
 from typing import Any, Final
 
-from ...proto.testing.fault_rule import Action, FaultRule, Selector
-from ...proto.testing.seen_request import SeenPartition, SeenRequest
+from ...faults.fault_rule import Action, FaultRule, Selector
+from ...faults.seen_request import SeenPartition, SeenRequest
 from ..machine.errors import ClusterStateError, NodeStateError, WaitTimeoutError
 from .fault_table import FaultStatus
 

@@ -8,7 +8,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from ...proto.testing.seen_request import SeenRequest
+from ...faults.seen_request import SeenRequest
 
 REQUESTS_MAX: Final = 50_000
 ROUTINE_REQUESTS_MAX: Final = 5_000

@@ -6,10 +6,10 @@ import math
 from collections.abc import Collection, Iterable
 from typing import Final
 
+from ...faults.api_errors import API_ERRORS
+from ...faults.fault_rule import Action, FaultRule, RequestFilter, Selector
+from ...faults.registry_apis import REGISTRY_APIS, status_of
 from ...proto.errors import ErrorCode
-from ...proto.testing.api_errors import API_ERRORS
-from ...proto.testing.fault_rule import Action, FaultRule, RequestFilter, Selector
-from ...proto.testing.registry_apis import REGISTRY_APIS, status_of
 from ..machine.layout import ClusterLayout
 
 __tracebackhide__ = True  # pytest shows the line of the test, and none of these

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Unpack
 
-from ...proto.testing.fault_rule import FaultRule, RequestFilter, Selector
-from ...proto.testing.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
-from ...proto.testing.registry_apis import REGISTRY_ID
-from ...proto.testing.seen_request import SeenRequest
+from ...faults.fault_rule import FaultRule, RequestFilter, Selector
+from ...faults.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
+from ...faults.registry_apis import REGISTRY_ID
+from ...faults.seen_request import SeenRequest
 from ..machine.errors import NodeStateError
 from ..machine.polling import monotonic
 from .broker_link import BrokerLink, Reply

@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from ...proto.testing.fault_rule import RequestFilter, Selector
-from ...proto.testing.seen_request import SeenPartition, SeenRequest
+from ...faults.fault_rule import RequestFilter, Selector
+from ...faults.seen_request import SeenPartition, SeenRequest
 from .fault_table import FaultStatus
 
 EARLIER_FAULTS_MAX: Final = 5

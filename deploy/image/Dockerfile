@@ -1,5 +1,5 @@
 # One node of Klamm. Build it from the root of the repository: docker build -t klamm -f deploy/image/Dockerfile .
-# docs/containers.md says how to use it.
+# docs/operations/containers.md says how to use it.
 
 # Any image with glibc, Python 3.11 or newer, venv and a POSIX shell will do.
 ARG BASE=python:3.13-slim
@@ -7,7 +7,7 @@ ARG BASE=python:3.13-slim
 ARG BUILD_BASE=${BASE}
 
 FROM ${BUILD_BASE} AS build
-# 0 gives an image with pure Python, which is built in about a minute and needs no compiler (docs/builds.md).
+# 0 gives an image with pure Python, which is built in about a minute and needs no compiler (docs/reference/builds.md).
 ARG KLAMM_COMPILE=1
 RUN [ "$KLAMM_COMPILE" = 0 ] || { \
       headers="$(python3 -c 'import sysconfig; print(sysconfig.get_path("include"))')"; \

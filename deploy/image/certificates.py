@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.node_identity import NodeRole
-from ...proto.transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority
-from ...proto.transport.tls.node_authority import create_node_authority, issue_to_node
+from ...transport.node_identity import NodeRole
+from ...transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority
+from ...transport.tls.node_authority import create_node_authority, issue_to_node
 from .kubernetes_secret import ACCOUNT_FOLDER, KubernetesSecret
 
 AUTHORITY_KEY: Final = "ca-key.pem"

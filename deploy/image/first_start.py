@@ -64,7 +64,7 @@ class FirstStart:
                 logger.error(
                     "%s is empty. If this is the first start of a new cluster, start all of its nodes with "
                     "KLAMM_NEW_QUORUM=true, and only this time. If the data is lost, readmit the controller: "
-                    'see "The first start of several nodes" in docs/containers.md',
+                    'see "The first start of several nodes" in docs/operations/containers.md',
                     folder,
                 )
                 return

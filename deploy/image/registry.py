@@ -17,9 +17,9 @@ from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED, run_process
 from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.node_config import Address, parse_address
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.tls.certificates import Certificates
-from ..registry.__main__ import run
-from ..registry.settings import RegistrySettings
+from ...registry.__main__ import run
+from ...registry.settings import RegistrySettings
+from ...transport.tls.certificates import Certificates
 from . import run_folder
 from .health import REGISTRY_LISTENER, REGISTRY_LISTENER_BESIDE_NODE
 from .registry_brokers import GRPC, find_brokers, relay_if_needed
@@ -90,7 +90,7 @@ class RegistryBesideNode:
         if is_node_protected and _is_open_by_accident(settings):
             raise KafkaConfigurationError(
                 "the node has TLS or logins, but everybody could change the schemas of its registry. Give the node a "
-                "listener GRPC and the registry a login (docs/containers.md), or set "
+                "listener GRPC and the registry a login (docs/operations/containers.md), or set "
                 f"{PREFIX}AUTHENTICATION_METHOD=NONE"
             )
         self._lock = threading.Lock()

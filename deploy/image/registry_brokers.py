@@ -14,10 +14,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
+from ...client.network.kafka_port import grpc_addresses
 from ...client.structs import BrokerAddress
 from ...cluster.settings.node_config import Address
 from ...proto.errors import KafkaConfigurationError
-from ..terminal.kafka_port import grpc_addresses
 from .registry_variables import SERVERS
 from .tools.client_settings import ClientSettings
 

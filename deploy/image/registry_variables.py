@@ -16,7 +16,7 @@ from typing import Final
 from ...cluster.settings.setting import keys_of
 from ...cluster.settings.tls_keys import TlsConfig
 from ...proto.errors import KafkaConfigurationError
-from ..registry.settings import RegistrySettings, client_argument
+from ...registry.settings import RegistrySettings, client_argument
 from .environment import HTTP_PORT, log_level_of, setting_name, unescaped
 
 PREFIX: Final = "SCHEMA_REGISTRY_"
@@ -66,7 +66,7 @@ def registry_variables(environment: Mapping[str, str]) -> RegistryVariables:
         if _PROTECTS.fullmatch(key) or (key == "authentication.method" and value.upper() in ("BASIC", "BEARER")):
             raise KafkaConfigurationError(
                 f"{variable}: remove it. Klamm's registry has the users and ACLs of its cluster, and is open to all "
-                "if the cluster is (docs/registry.md)"
+                "if the cluster is (docs/operations/registry.md)"
             )
         if _OF_JAVAS_CLIENT.fullmatch(key):
             of_java[key.removeprefix(_STORE)] = value

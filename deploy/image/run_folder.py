@@ -13,7 +13,7 @@ from typing import Final
 
 from ...cluster.security.scram_credential import ScramMechanism
 from ...proto.errors import KafkaConfigurationError
-from ...proto.transport.node_network import make_private
+from ...transport.node_network import make_private
 from .environment import RUN_FOLDER
 from .security_variables import FirstUser
 

@@ -26,9 +26,9 @@ from ...proto.broker_pb2 import (
 from ...proto.broker_pb2_grpc import BrokerStub
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
-from ...proto.transport.channels import observer_channel
-from ...proto.transport.node_network import TCP
-from ...proto.transport.real_time import is_wall_time_faked
+from ...transport.channels import observer_channel
+from ...transport.node_network import TCP
+from ...transport.real_time import is_wall_time_faked
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 
 CALL_SECONDS: Final = 2.0

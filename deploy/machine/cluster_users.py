@@ -97,7 +97,7 @@ class ClusterUsers:
         self._check_secure()
         if self._admin is None:
             from ...client.admin import Admin  # imports grpc
-            from ...proto.testing.seen_request import KIT_CLIENT_PREFIX
+            from ...faults.seen_request import KIT_CLIENT_PREFIX
 
             self._admin = Admin(**self.settings("klamm", ADMIN, MECHANISMS[0]), client_id=KIT_CLIENT_PREFIX)
         return self._admin

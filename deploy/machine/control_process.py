@@ -1,4 +1,4 @@
-"""Starts and stops the control process of `klamm up --testing` (`deploy/testing/control_main.py`).
+"""Starts and stops the control process of `klamm up --testing` (`testing/control_main.py`).
 
 It is known by its socket: it runs if that accepts connections. Hold the lock of the cluster's folder.
 """
@@ -47,7 +47,7 @@ def start(layout: ClusterLayout) -> bool:
     log_path = layout.folder / LOG_FILE
     with log_path.open("wb") as log:
         process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "klamm.deploy.testing.control_main", layout.folder],
+            [sys.executable, "-P", "-m", "klamm.testing.control_main", layout.folder],
             cwd="/",
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-from ...proto.transport.node_network import AWAITED_BROKERS_VARIABLE
+from ...transport.node_network import AWAITED_BROKERS_VARIABLE
 from .reaper import TOKEN_VARIABLE
 
 _STATUS: Final = (

@@ -26,7 +26,7 @@ from .inherited_state import inherited_state
 from .launch_order import ENDED, STARTED, LaunchOrder, send_import_ahead
 from .reaper import TOKEN_VARIABLE, process_start_time, signal_process
 
-NODE_PROGRAMS: Final = frozenset({"klamm.controller", "klamm.broker", "klamm.deploy.node", "klamm.deploy.registry"})
+NODE_PROGRAMS: Final = frozenset({"klamm.controller", "klamm.broker", "klamm.deploy.node", "klamm.registry"})
 PYTHON: Final = (sys.executable, "-P", "-m")
 """The start of each command line that the launcher can take over, and of its own."""
 _LOST_EXIT_CODE: Final = 0

@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal, Self
 
-from ...proto.transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
+from ...transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
 from .errors import ClusterStateError
 from .properties import properties_text

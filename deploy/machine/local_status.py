@@ -73,7 +73,7 @@ def _registry_problems(layout: ClusterLayout, registries: tuple[NodeStatus, ...]
     """Asks the running instances whether they are ready. The others are reported by the state of their processes."""
     if not (urls := ",".join(each.address for each in registries if each.process == RUNNING)):
         return ()
-    from ..schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
+    from ...schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
 
     ca_file = str(authority_path(layout.folder)) if layout.is_secure else None
     return tuple(RegistryClient(RegistrySettings(url=urls, ca_file=ca_file, timeout_s=REGISTRY_TIMEOUT_S)).problems())

@@ -91,7 +91,7 @@ class NodeProcess:
 def node_command(spec: NodeSpec, *, new_quorum: bool) -> list[str]:
     """Returns the command line for a node. With -P, Python does not import modules from the working folder."""
     if spec.role == REGISTRY:
-        return [sys.executable, "-P", "-m", "klamm.deploy.registry", str(spec.config_path)]
+        return [sys.executable, "-P", "-m", "klamm.registry", str(spec.config_path)]
     module = "klamm.deploy.node" if spec.is_combined else f"klamm.{spec.role}"
     command = [sys.executable, "-P", "-m", module, "--config", str(spec.config_path)]
     return [*command, "--new-quorum"] if new_quorum else command

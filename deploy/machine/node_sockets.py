@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...proto.transport.node_network import NodeNetwork, SocketDirectoryError, make_private
+from ...transport.node_network import NodeNetwork, SocketDirectoryError, make_private
 from .errors import ClusterStateError, NodeStateError
 from .layout import ClusterLayout, NodeSpec, directory_of
 
@@ -76,7 +76,7 @@ def is_cut_off(layout: ClusterLayout, spec: NodeSpec) -> bool:
 
 def remove_sockets(network: NodeNetwork) -> None:
     """Removes the sockets of a cluster that is down, and nothing else."""
-    from ...proto.testing.messages import ADVANCES_FILE  # imported here, so that no start waits for it
+    from ...faults.messages import ADVANCES_FILE  # imported here, so that no start waits for it
 
     socket_dir = network.socket_dir
     if socket_dir is None or not socket_dir.is_dir():

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...proto.transport.real_time import wall_time
+from ...transport.real_time import wall_time
 from .errors import ClusterStateError
 from .git_ignore import ignore_in_git, remove_git_ignore
 from .quorum_formation import is_formed
@@ -93,7 +93,7 @@ def create_secrets(folder: Path, host: str) -> None:
         )
     import secrets
 
-    from ...proto.transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority  # imports cryptography
+    from ...transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority  # imports cryptography
 
     (folder / _FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
     ignore_in_git(folder / _FOLDER)

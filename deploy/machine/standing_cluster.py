@@ -24,7 +24,7 @@ from typing import Any, Final, Self
 
 from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.operating_system import can_run_servers, lock_file
-from ...proto.transport.node_network import TCP
+from ...transport.node_network import TCP
 from . import control_process
 from .cluster_processes import ClusterProcesses
 from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system

@@ -26,7 +26,7 @@ from ...cluster.settings.unknown_keys import declared_only
 from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import BrokerId
-from ...proto.transport.node_network import NodeNetwork
+from ...transport.node_network import NodeNetwork
 
 _DEFINITION: Final = ConfigDefinition(
     {**CONTROLLER_DEFINITION.keys, **BROKER_DEFINITION.keys}.values(), prefixes=BROKER_DEFINITION.prefixes

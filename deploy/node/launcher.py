@@ -42,7 +42,7 @@ from .shown_arguments import show_arguments
 assert sys.platform == "linux"  # for mypy: on other systems no launcher is started
 
 _CONTROLLER: Final = "klamm.controller"
-_OF_TEST_CLUSTERS: Final = "klamm.broker.testing"
+_OF_TEST_CLUSTERS: Final = "klamm.broker.faults"
 IDLE_SECONDS_MAX: Final = 10.0
 """A new launcher takes about half a second, so tests that are this slow hardly notice it."""
 PROGRAM_AT: Final = 3

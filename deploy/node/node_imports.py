@@ -18,7 +18,7 @@ SERVERS: Final = {
     "klamm.controller": "klamm.controller.server",
     "klamm.broker": "klamm.broker.server",
     "klamm.deploy.node": "klamm.deploy.node.combined",
-    "klamm.deploy.registry": "klamm.deploy.registry.server",
+    "klamm.registry": "klamm.registry.server",
 }
 """The programs of nodes, and what each of them imports when it has read its configuration."""
 OF_ALL_NODES: Final = (
@@ -31,7 +31,7 @@ OF_ALL_NODES: Final = (
     "klamm.cluster.process.standard_services",
     "klamm.cluster.topic_config",
     "klamm.proto.controller_pb2_grpc",
-    "klamm.proto.transport.channels",
+    "klamm.transport.channels",
 )
 """Most of what both brokers and controllers import."""
 OF_PROTOBUF_ALONE: Final = ("google.protobuf.internal.python_message", "google.protobuf.text_format")
@@ -46,7 +46,7 @@ BY_SETTINGS: Final = (
     "klamm.broker.security.login_token",
     "klamm.broker.security.sasl.mechanisms",
     "klamm.broker.workers.processes",
-    "klamm.proto.transport.tls.pem",
+    "klamm.transport.tls.pem",
 )
 """What a broker imports at its start if it has logins, TLS or workers."""
 

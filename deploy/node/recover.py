@@ -1,5 +1,5 @@
 """`python -m klamm.deploy.node.recover`: the program behind `klamm recover` (see "Lost controllers" in
-docs/troubleshooting.md).
+docs/operations/troubleshooting.md).
 
 It reads the data folders that the configuration files name, and the reports of other machines. The controllers among
 these files get the recovered metadata, and are the whole quorum afterwards. The brokers' folders are only read.

@@ -1,6 +1,6 @@
 # Alerts for Prometheus: rule_files: [alerts.yml]. They work with Klamm, and with Apache Kafka behind a JMX exporter with
 # Strimzi's rules, except those on metrics named klamm_.
-# kafka_cluster is a label of the scrape configuration (docs/monitoring.md).
+# kafka_cluster is a label of the scrape configuration (docs/operations/monitoring.md).
 groups:
   - name: kafka
     rules:

@@ -1,4 +1,4 @@
-# Alerts for Klamm's schema registry. Its job in the scrape configuration is schema-registry (docs/registry.md).
+# Alerts for Klamm's schema registry. Its job in the scrape configuration is schema-registry (docs/operations/registry.md).
 groups:
   - name: schema-registry
     rules:

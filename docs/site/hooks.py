@@ -22,8 +22,8 @@ from repository_files import FOLDER, RepositoryFiles
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _MERMAID: Final = "assets/javascripts/mermaid.min.js"
-_NAME_AS_LINK_TEXT: Final = re.compile(r"\[([\w-]+\.md)\]\(\1")
-"""Such as `[faults.md](faults.md)`. Readers of the site know a page by its title."""
+_NAME_AS_LINK_TEXT: Final = re.compile(r"\[(\w+/[\w-]+\.md)\]\(")
+"""Such as `[testing/faults.md](faults.md)`. Readers of the site know a page by its title."""
 
 
 def _addresses() -> dict[str, str]:
@@ -44,10 +44,9 @@ def on_config(config: Any) -> None:
     # The package is the root of the repository, where mkdocstrings would also read .venv and the tests.
     package = ROOT / "build" / "site-source" / "klamm"
     shutil.rmtree(package, ignore_errors=True)
-    for folder in ("client", "deploy", "proto"):
+    for folder in ("client", "deploy", "faults", "proto", "schemas", "testing", "transport"):
         shutil.copytree(ROOT / folder, package / folder, ignore=shutil.ignore_patterns("*_pb2*", "__pycache__"))
-    for module in ("__init__.py", "testing.py"):
-        shutil.copy(ROOT / module, package)
+    shutil.copy(ROOT / "__init__.py", package)
 
 
 def on_files(files: Files, config: Any) -> None:
@@ -68,7 +67,7 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
         if not (ROOT / name.removeprefix(FOLDER)).exists():
             page.meta["hide"] = ["toc"]  # source code has no headings, and needs the width
         return markdown
-    markdown = _NAME_AS_LINK_TEXT.sub(lambda link: f"[{title_of(link[1])}]({link[1]}", markdown)
+    markdown = _NAME_AS_LINK_TEXT.sub(lambda link: f"[{title_of(link[1])}](", markdown)
     return expand(_files.with_site_links(markdown, f"docs/{name}"))
 
 

@@ -16,10 +16,10 @@ from typing import Any, Final
 from unittest.mock import Mock
 
 import typer
-from klamm.deploy import pytest_plugin
-from klamm.deploy.cli.app import app
-from klamm.deploy.testing.explorer import pytest_mark
+from klamm.cli.app import app
 from klamm.proto import errors
+from klamm.testing import pytest_plugin
+from klamm.testing.explorer import pytest_mark
 
 DOCS: Final = Path(__file__).resolve().parents[1]
 _API: Final = re.compile(r"^<!-- api: (\S+)((?: -\w+)*) -->$", re.MULTILINE)
@@ -36,7 +36,7 @@ def expand(markdown: str) -> str:
 
 def documented() -> dict[str, list[str]]:
     """Returns the path of each class and function that a page asks for, with the members to leave out."""
-    pages = (page.read_text(encoding="utf-8") for page in sorted(DOCS.glob("*.md")))
+    pages = (page.read_text(encoding="utf-8") for page in sorted(DOCS.rglob("*.md")))
     return {path: re.findall(r"\w+", left_out) for page in pages for path, left_out in _API.findall(page)}
 
 
@@ -85,7 +85,7 @@ def _path(error: type) -> str:
 
 
 def with_page_links(text: str) -> str:
-    """Turns the "docs/faults.md" of a docstring into a link."""
+    """Turns the "docs/testing/faults.md" of a docstring into a link."""
     return re.sub(r"\bdocs/([\w-]+\.md)", lambda page: f"[{title_of(page[1])}]({page[1]})", text)
 
 

@@ -1,6 +1,7 @@
 """Every kind of warning about a client: its name, what it says, and its remedy. Pure.
 
-docs/client-warnings.md says when each is given. The test kit finds all kinds, and every broker those of `IN_BROKERS`.
+docs/testing/client-warnings.md says when each is given. The test kit finds all kinds, and every broker those of
+`IN_BROKERS`.
 """
 
 from __future__ import annotations

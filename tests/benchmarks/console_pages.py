@@ -12,8 +12,8 @@ import time
 
 import httpx
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
-from klamm.deploy.console.app import make_app
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.app import make_app
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 
 TOPICS = 10

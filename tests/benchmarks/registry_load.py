@@ -66,8 +66,8 @@ def serve(port: int) -> None:
     import asyncio
 
     import uvloop
-    from klamm.deploy.registry.listener import Listeners
-    from klamm.deploy.registry.settings import RegistrySettings
+    from klamm.registry.listener import Listeners
+    from klamm.registry.settings import RegistrySettings
     from starlette.applications import Starlette
     from starlette.requests import Request
     from starlette.responses import Response

@@ -3,7 +3,7 @@
     python tests/benchmarks/scrapes.py
 
 The cluster is that of console_pages.py. A producer sends one record after another: by turns without and with a scrape
-each second. docs/monitoring.md has the results.
+each second. docs/operations/monitoring.md has the results.
 """
 
 from __future__ import annotations

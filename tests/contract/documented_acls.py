@@ -1,4 +1,6 @@
-"""Gives a user of a secure cluster the rights that docs/access.md lists for it: runs the commands of that page."""
+"""Gives a user of a secure cluster the rights that docs/security/access.md lists for it: runs the commands of that
+page.
+"""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ class Versions:
 
     def __init__(self, before: Path) -> None:
         self.before = before
-        settings = before.parents[2] / "source" / "docs" / "configuration.md"
+        settings = before.parents[2] / "source" / "docs" / "reference" / "configuration.md"
         self._unknown_keys = tuple(key for key in NEW_KEYS if key not in settings.read_text(encoding="utf-8"))
         self.have_transactions = (before.parents[2] / "source" / "broker" / "transactions").is_dir()
         self.old: set[int | str] = {*COMBINED, *SEPARATE}

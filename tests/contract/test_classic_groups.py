@@ -171,7 +171,8 @@ def test_a_group_outlives_its_coordinator(cluster: LocalCluster) -> None:
         before = first.owned, second.owned
         coordinator = topic.described().coordinator.id
         cluster.kill(coordinator)
-        # An admin client that knew the old coordinator may never ask for the new one: see docs/compatibility.md.
+        # An admin client that knew the old coordinator may never ask for the new one: see
+        # docs/reference/compatibility.md.
         wait_for(lambda: coordinator not in _coordinators(cluster), timeout_s=TIMEOUT_S)
         wait_until_known_everywhere(cluster)
         topic.admin = AdminClient({"bootstrap.servers": topic.servers})

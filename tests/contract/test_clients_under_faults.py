@@ -1,4 +1,5 @@
-"""The kit reproduces the bugs A, B, C and E of docs/clients-under-faults.md, which the libraries have with Kafka too.
+"""The kit reproduces the bugs A, B, C and E of docs/reference/clients-under-faults.md, which the libraries have with
+Kafka too.
 
 Most tests also show the remedy that the page gives. With another version of a library than the page names, a test that
 no longer sees the bug is skipped, and says so.
@@ -23,7 +24,7 @@ from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
 
-PAGE = Path(__file__).parents[2] / "docs" / "clients-under-faults.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "clients-under-faults.md"
 SECONDS_MAX = 20
 """For each program, because a changed library may hang."""
 ORDERS = aiokafka.TopicPartition("orders", 0)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from contract.kafka_tools import JAVA, POM, avro_jars
 from harness.avro_schemas import Pair, by_fastavro, count, is_read_rightly, is_valid, odd_schemas, pairs
-from klamm.deploy.schemas import avro
+from klamm.schemas import avro
 
 pytestmark = [
     pytest.mark.skipif("KLAMM_AVRO_PAIRS" not in os.environ, reason="runs only with KLAMM_AVRO_PAIRS"),

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from klamm.proto.transport.tls.certificates import Certificates, TlsFiles
+from klamm.transport.tls.certificates import Certificates, TlsFiles
 
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="needs Java's keytool")

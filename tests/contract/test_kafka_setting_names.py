@@ -1,4 +1,4 @@
-"""The list of Kafka's settings, from which docs/kafka-settings.md is made, is the one in Kafka's jars."""
+"""The list of Kafka's settings, from which docs/reference/kafka-settings.md is made, is the one in Kafka's jars."""
 
 from __future__ import annotations
 

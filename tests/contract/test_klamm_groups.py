@@ -9,7 +9,7 @@ from contract.confluent_consumers import PolledConsumer
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic, NonEmptyGroupError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
-from unit.deploy.cli.test_client_commands import klamm
+from unit.cli.test_client_commands import klamm
 
 pytestmark = pytest.mark.integration
 

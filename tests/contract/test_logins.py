@@ -35,8 +35,8 @@ from klamm.cluster.security.scram_credential import ScramCredential, ScramMechan
 from klamm.deploy.local import LocalCluster
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command
 from klamm.proto.controller_pb2_grpc import ControllerStub
-from klamm.proto.transport.channels import observer_channel
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.channels import observer_channel
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

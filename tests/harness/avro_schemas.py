@@ -13,11 +13,11 @@ from random import Random
 from typing import Any, NamedTuple
 
 import fastavro
-from klamm.deploy.schemas import avro
-from klamm.deploy.schemas.avro.model import Type
-from klamm.deploy.schemas.avro.parser import parse
-from klamm.deploy.schemas.avro.scalars import notation
-from klamm.deploy.schemas.schema import Difference, Direction, InvalidSchemaError, Schema, SchemaType
+from klamm.schemas import avro
+from klamm.schemas.avro.model import Type
+from klamm.schemas.avro.parser import parse
+from klamm.schemas.avro.scalars import notation
+from klamm.schemas.schema import Difference, Direction, InvalidSchemaError, Schema, SchemaType
 
 SCALARS: list[Any] = [
     *("null", "boolean", "int", "long", "float", "double", "bytes", "string", {"type": "string"}),

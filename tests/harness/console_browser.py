@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import httpx
-from klamm.deploy.console.app import make_app
-from klamm.deploy.console.visitors import ROOTS, Visitors
+from klamm.console.app import make_app
+from klamm.console.visitors import ROOTS, Visitors
 
 
 def browser(visitors: Visitors, *, follow_redirects: bool = True, address: str = "127.0.0.1") -> httpx.AsyncClient:

@@ -7,8 +7,8 @@ from contextlib import AbstractContextManager
 from uuid import UUID
 
 import pytest
+from klamm.cli.terminal import output
 from klamm.client.structs import BrokerInfo, ClusterInfo, ConfigResource, LogDirInfo, PartitionInfo, TopicInfo
-from klamm.deploy.terminal import output
 from klamm.proto.errors import KafkaError, KafkaTimeoutError
 from klamm.proto.identifiers import TopicPartition
 

@@ -23,7 +23,7 @@ from klamm.proto.controller_pb2 import BrokerDisk
 from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.records.batch import check_produced_batch, parse_header, set_offset_and_epoch
 from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
-from klamm.proto.transport.channels import broker_server
+from klamm.transport.channels import broker_server
 
 MESSAGE_BYTES_MAX = 1_048_588
 

@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any
 
 from harness.kafka_listener import LISTEN, Serving, serving
+from klamm.broker.faults.kafka_routes import RoutesWithFaults
 from klamm.broker.kafka.context import BrokerContext
 from klamm.broker.listeners import KafkaConfig
-from klamm.broker.testing.kafka_routes import RoutesWithFaults
 from klamm.deploy.control.server import ControlServer
-from klamm.deploy.testing.faults import AsyncFault
-from klamm.deploy.testing.waiting import in_thread
-from klamm.proto.faults.agent import Agent
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
-from klamm.proto.testing.seen_request import SeenRequest
+from klamm.faults.agent.agent import Agent
+from klamm.faults.fault_rule import Action, FaultRule, Selector
+from klamm.faults.seen_request import SeenRequest
+from klamm.testing.faults import AsyncFault
+from klamm.testing.waiting import in_thread
 
 
 class FaultyListener:

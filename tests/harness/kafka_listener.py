@@ -14,7 +14,6 @@ from harness.kafka_handlers import Handlers
 from harness.metadata_cluster import MetadataCluster
 from klamm.broker.config import BrokerConfig
 from klamm.broker.coordination.replica_log import ReplicaStateLogs
-from klamm.broker.forwarding.forwarder import Forwarder
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.share.state_service import StateService
@@ -24,6 +23,7 @@ from klamm.broker.kafka.route import Routes, plain_routes
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier

@@ -16,7 +16,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from klamm.deploy.cli.app import main
+from klamm.cli.app import main
 
 KLAMM = Path(sys.executable).parent / "klamm"
 TESTS = Path(__file__).resolve().parents[1]

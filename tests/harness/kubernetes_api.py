@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, Final
 
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 NAMESPACE: Final = "default"
 _TOKEN: Final = "token-of-the-pod"

@@ -11,7 +11,7 @@ from typing import Any
 
 from harness.kafka_listener import OneBroker, run_as_a_broker_does
 from harness.record_batches import record_batch
-from klamm.broker.forwarding.forwarder import Forwarder
+from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
 from klamm.broker.shares.borrower import LocalBorrower

@@ -12,7 +12,7 @@ import grpc
 from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import ERROR_CODE_KEY, ErrorCode
 from klamm.proto.records_pb2_grpc import RecordsStub
-from klamm.proto.transport.login_metadata import LoginMessage
+from klamm.transport.login_metadata import LoginMessage
 
 CALL_SECONDS = 60
 

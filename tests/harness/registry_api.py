@@ -9,11 +9,11 @@ from typing import Any
 import httpx
 from harness.schemas_topic import SchemasTopic, TopicLog
 from harness.virtual_loop import VirtualLoop
-from klamm.deploy.registry.access import ALLOW_ALL, Access
-from klamm.deploy.registry.app import create_app
-from klamm.deploy.registry.store import Store
-from klamm.deploy.schemas.formats import format_of
-from klamm.deploy.schemas.schema import Difference, Direction, Forms, Schema
+from klamm.registry.access import ALLOW_ALL, Access
+from klamm.registry.app import create_app
+from klamm.registry.store import Store
+from klamm.schemas.formats import format_of
+from klamm.schemas.schema import Difference, Direction, Forms, Schema
 
 
 class InlineParser:

@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
+PACKAGES: Final = tuple(sorted(path.parent.name for path in ROOT.glob("*/__init__.py")))
+"""The folders of the product."""
 
 
 def setup_constant(name: str) -> tuple[str, ...]:

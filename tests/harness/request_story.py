@@ -6,9 +6,9 @@ import zlib
 from collections.abc import Sequence
 from typing import Any, Self
 
-from klamm.deploy.testing.client_warnings.history import BrokerFinding, Circumstances
-from klamm.deploy.testing.client_warnings.rules import find_warnings
-from klamm.proto.testing.seen_request import SeenPartition, SeenRequest
+from klamm.faults.seen_request import SeenPartition, SeenRequest
+from klamm.testing.client_warnings.history import BrokerFinding, Circumstances
+from klamm.testing.client_warnings.rules import find_warnings
 
 LIBRDKAFKA = "confluent-kafka-python 2.16.2-rdkafka-2.16.0"
 

@@ -17,7 +17,7 @@ def write_files(folder: Path, *samples: str) -> None:
 
 def run_pytest(folder: Path, outcome: str, *arguments: str) -> str:
     """Runs pytest with Klamm's plugin alone, and returns its output. `outcome` is such as "1 failed, 2 passed"."""
-    command = [sys.executable, "-m", "pytest", "-p", "klamm.deploy.pytest_plugin", *arguments]
+    command = [sys.executable, "-m", "pytest", "-p", "klamm.testing.pytest_plugin", *arguments]
     variables = {**os.environ, "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, timeout=110, check=False)
     assert f"= {outcome} in " in done.stdout, done.stdout + done.stderr

@@ -1,7 +1,7 @@
 """The code samples of the documentation, for the tests that run them.
 
 A page names each sample in a comment above it, `<!-- sample: first-producer -->`, and a test gets its text with
-`sample("first-producer")`. tests/unit/test_samples.py fails for a sample that no test asks for.
+`sample("first-producer")`. tests/docs/test_samples.py fails for a sample that no test asks for.
 """
 
 from __future__ import annotations

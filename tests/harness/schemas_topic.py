@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
-from klamm.deploy.registry.log import LogError, LogInfo, UnusableTopicError
-from klamm.deploy.registry.records import CLEANUP_HEADERS
+from klamm.registry.log import LogError, LogInfo, UnusableTopicError
+from klamm.registry.records import CLEANUP_HEADERS
 
 
 class Record(NamedTuple):

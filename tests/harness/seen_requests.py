@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from klamm.proto.testing.seen_request import SeenRequest
+from klamm.faults.seen_request import SeenRequest
 
 
 def seen(api: str, began: float = 0.0, **fields: Any) -> SeenRequest:

@@ -1,4 +1,4 @@
-"""`klamm configs` sets the defaults of a whole cluster, as docs/configuration.md shows."""
+"""`klamm configs` sets the defaults of a whole cluster, as docs/reference/configuration.md shows."""
 
 from __future__ import annotations
 

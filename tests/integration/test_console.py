@@ -13,13 +13,13 @@ import httpx
 import pytest
 from harness.console_browser import browser
 from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
-from klamm.deploy.console import search
-from klamm.deploy.console.pages import messages
-from klamm.deploy.console.records.contents import Contents
-from klamm.deploy.console.records.masks import Mask
-from klamm.deploy.console.records.settings import ConsoleSettings
-from klamm.deploy.console.search import Query, tail
-from klamm.deploy.console.visitors import Visitors
+from klamm.console import search
+from klamm.console.pages import messages
+from klamm.console.records.contents import Contents
+from klamm.console.records.masks import Mask
+from klamm.console.records.settings import ConsoleSettings
+from klamm.console.search import Query, tail
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ProducerFencedError
 

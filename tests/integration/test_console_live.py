@@ -15,10 +15,10 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import sample
 from klamm.client import Admin, NewTopic
-from klamm.deploy.console.local_nodes import StandingNodes
-from klamm.deploy.console.visitors import Visitors
-from klamm.deploy.console.watch.view import ClusterView
-from klamm.deploy.console.watch.watcher import Moment, Watcher
+from klamm.console.local_nodes import StandingNodes
+from klamm.console.visitors import Visitors
+from klamm.console.watch.view import ClusterView
+from klamm.console.watch.watcher import Moment, Watcher
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 
 pytestmark = pytest.mark.integration

@@ -14,12 +14,12 @@ import pytest
 from harness.console_browser import browser
 from harness.free_ports import free_range
 from klamm.client import Admin, NewTopic, Producer
-from klamm.deploy.console import site
-from klamm.deploy.console.records.contents import Contents
-from klamm.deploy.console.visitors import Visitors
+from klamm.console import site
+from klamm.console.records.contents import Contents
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
-from klamm.deploy.schemas.registry_client import RegistryClient, RegistrySettings, path_of
-from klamm.deploy.schemas.wire_format import frame
+from klamm.schemas.registry_client import RegistryClient, RegistrySettings, path_of
+from klamm.schemas.wire_format import frame
 
 pytestmark = pytest.mark.integration
 
@@ -85,7 +85,7 @@ def visit(cluster: LocalCluster, test: Callable[[Visitor], Awaitable[None]], url
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("subjects", "pages.schemas"):
-        monkeypatch.setattr(f"klamm.deploy.console.{module}.DETAILS_S_MAX", 60.0)
+        monkeypatch.setattr(f"klamm.console.{module}.DETAILS_S_MAX", 60.0)
 
 
 def test_a_first_version_that_would_be_refused_is_not_offered(cluster: LocalCluster, registry: RegistryClient) -> None:

@@ -6,9 +6,9 @@ import json
 from typing import Any
 
 import pytest
+from klamm.cli.app import app
+from klamm.cli.demo.bit_flip import flip_bit
 from klamm.client import Producer
-from klamm.deploy.cli.app import app
-from klamm.deploy.demo.bit_flip import flip_bit
 from klamm.deploy.local import LocalCluster
 from typer.testing import CliRunner
 

@@ -18,7 +18,7 @@ from harness.raw_client import node_log
 from klamm import __version__
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.client.operations.clients import connected_clients
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import MessageSizeTooLargeError
 

@@ -17,11 +17,11 @@ import pytest
 from harness.console_browser import browser
 from harness.free_ports import free_range
 from harness.waiting import wait_for
+from klamm.cli.app import app
 from klamm.client import Admin, ConfigResource
-from klamm.deploy.cli.app import app
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 from typer.testing import CliRunner
 
 pytestmark = pytest.mark.integration

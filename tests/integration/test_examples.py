@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 def example(name: str) -> list[str]:
-    """The command for an example. tests/unit/test_examples_are_run.py looks for these calls."""
+    """The command for an example. tests/docs/test_examples_are_run.py looks for these calls."""
     return [sys.executable, str(ROOT / "examples" / name)]
 
 

@@ -14,9 +14,9 @@ from harness.raw_client import node_log, raw_broker
 from harness.record_batches import YESTERDAY_MS, record_batch
 from integration.acked_records import AckedRecords, wait_for_isr
 from kafka import KafkaProducer
+from klamm.cli.app import app
 from klamm.client import Admin, Consumer, NewTopic, TopicPartition
 from klamm.client.structs import OffsetAndMetadata
-from klamm.deploy.cli.app import app
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command

@@ -1,4 +1,4 @@
-"""The samples of docs/grpc.md, with grpcurl and with Node.js."""
+"""The samples of docs/use/grpc.md, with grpcurl and with Node.js."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_generated_stubs(klamm_cluster: LocalCluster, name: str, tmp_path: Path)
     (tmp_path / "node_modules").symlink_to(installed / "node_modules")
     program = sample("grpc-node-program", {ADDRESS: first_broker(klamm_cluster), "greetings": name, "greeters": name})
     (tmp_path / "greet.js").write_text(program, encoding="utf-8")
-    (shown,) = (each.text for each in samples_of(ROOT / "docs/grpc.md") if each.language == "text")
+    (shown,) = (each.text for each in samples_of(ROOT / "docs/use/grpc.md") if each.language == "text")
     quiet = {"npm_config_update_notifier": "false"}
     assert run_shell(sample("grpc-proto") + sample("grpc-node-run"), tmp_path, quiet) == shown
 

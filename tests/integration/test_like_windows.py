@@ -14,7 +14,7 @@ from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
-IMITATION = Path(__file__).parent.parent / "imitation" / "windows"
+IMITATION = Path(__file__).parent.parent / "packaging" / "imitation" / "windows"
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +25,7 @@ def cluster() -> Iterator[LocalCluster]:
 
 def test_clients_work_and_servers_ask_for_wsl(cluster: LocalCluster, tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(IMITATION), "WSL_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
-    options = ["-q", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "-p", "klamm.deploy.pytest_plugin"]
+    options = ["-q", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "-p", "klamm.testing.pytest_plugin"]
     done = subprocess.run(
         [sys.executable, "-P", "-m", "pytest", *options, IMITATION / "clients.py"],
         cwd=tmp_path,

@@ -14,7 +14,7 @@ from klamm.client import Admin
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.standing_cluster import StandingCluster
-from klamm.deploy.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
+from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
 
 pytestmark = pytest.mark.integration
 

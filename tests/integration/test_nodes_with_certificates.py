@@ -1,4 +1,4 @@
-"""Three combined nodes over TCP, with certificates as docs/security.md describes them."""
+"""Three combined nodes over TCP, with certificates as docs/security/index.md describes them."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from klamm.deploy.machine.launcher import LAUNCHER, ForkedProcess
 from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.transport.node_identity import NodeRole
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.node_identity import NodeRole
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -20,8 +20,8 @@ from klamm.client.operations.status.problems import note_lines
 from klamm.cluster.security.jaas import PLAIN_MODULE
 from klamm.proto.replication_pb2 import HighWatermarksRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.transport.node_network import AWAITED_BROKERS_VARIABLE
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.node_network import AWAITED_BROKERS_VARIABLE
+from klamm.transport.tls.authority import CertificateAuthority
 
 AUTHORITY = CertificateAuthority.create("CA", time.time())
 

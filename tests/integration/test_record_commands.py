@@ -1,4 +1,4 @@
-"""`klamm consume`, `produce` and `topics trim` on a real cluster, and the recipes of docs/command-line.md."""
+"""`klamm consume`, `produce` and `topics trim` on a real cluster, and the recipes of docs/use/command-line.md."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from klamm.deploy.local import LocalCluster
 
 
 def _recover(*arguments: object, answer: str = "") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", "from klamm.deploy.cli.app import main; main()", "recover", *map(str, arguments)]
+    command = [sys.executable, "-c", "from klamm.cli.app import main; main()", "recover", *map(str, arguments)]
     return subprocess.run(command, input=answer, capture_output=True, text=True, check=False)
 
 

@@ -1,4 +1,4 @@
-"""`klamm registry` on a secure cluster, set up as docs/registry.md says, with confluent-kafka as its client."""
+"""`klamm registry` on a secure cluster, set up as docs/operations/registry.md says, with confluent-kafka."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 
@@ -230,7 +230,7 @@ def test_it_has_the_metrics_that_page_alerts_and_dashboard_name(setup: Setup) ->
     assert setup.ask(None, "GET /subjects").status_code == 401
     setup.shell(sample("registry-monitoring"))
     texts = [(setup.folder / name).read_text() for name in ("registry-alerts.yml", "registry-dashboard.json")]
-    page = (Path(__file__).parents[2] / "docs/registry.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operations/registry.md").read_text()
     served = set(re.findall(r"klamm_registry_\w+", httpx.get(f"{setup.monitoring}/metrics").text))
     assert set(re.findall(r"klamm_registry_\w+", " ".join([*texts, page]))) <= served
     if shutil.which("promtool"):

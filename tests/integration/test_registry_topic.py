@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from chaos.registry import CLUSTER_SETTINGS, Campaign, Instance
+from campaigns.chaos.registry import CLUSTER_SETTINGS, Campaign, Instance
 from harness.samples import run_python, sample
 from klamm.client import Admin, AsyncAdmin, ConfigResource, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
-from klamm.deploy.registry.cluster_log import ClusterLog
-from klamm.deploy.registry.configuration import set_config
-from klamm.deploy.registry.errors import RegistryError
-from klamm.deploy.registry.log import UnusableTopicError
-from klamm.deploy.registry.store import Store
+from klamm.registry.cluster_log import ClusterLog
+from klamm.registry.configuration import set_config
+from klamm.registry.errors import RegistryError
+from klamm.registry.log import UnusableTopicError
+from klamm.registry.store import Store
 
 pytestmark = pytest.mark.integration
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import psutil
 import pytest
 from harness.waiting import wait_for
-from klamm.deploy.schemas import worker_process
-from klamm.deploy.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
-from klamm.deploy.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType
+from klamm.schemas import worker_process
+from klamm.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
+from klamm.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType
 
 pytestmark = pytest.mark.integration
 
@@ -44,7 +44,7 @@ def obey(order):
     print("noise")
     return order
 
-module = sys.modules["klamm.deploy.schemas.json_schema"] = types.ModuleType("faulty")
+module = sys.modules["klamm.schemas.json_schema"] = types.ModuleType("faulty")
 module.render = lambda schema, form: obey(schema.text)
 module.codec = lambda schema, _: obey(schema.text) and types.SimpleNamespace(decode=lambda data: obey(data.decode()))
 """
@@ -135,8 +135,8 @@ def test_others_are_served_beside_a_slow_request_and_close_ends_it(sandbox: Bloc
 
 def test_a_busy_worker_ends_when_its_parent_is_killed(spinning: Path) -> None:
     program = """
-from klamm.deploy.schemas.sandbox import BlockingSandbox
-from klamm.deploy.schemas.schema import Schema, SchemaType
+from klamm.schemas.sandbox import BlockingSandbox
+from klamm.schemas.schema import Schema, SchemaType
 BlockingSandbox().render(Schema(SchemaType.JSON, "spin"), "")
 """
     with subprocess.Popen([sys.executable, "-P", "-c", program]) as parent:

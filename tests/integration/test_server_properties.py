@@ -1,4 +1,4 @@
-"""The file that Apache Kafka comes with starts a node, with the commands of docs/configuration.md."""
+"""The file that Apache Kafka comes with starts a node, with the commands of docs/reference/configuration.md."""
 
 from __future__ import annotations
 

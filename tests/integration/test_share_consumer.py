@@ -1,4 +1,4 @@
-"""The SDK's share consumers, `klamm consume --share` and docs/queues.md, with real brokers."""
+"""The SDK's share consumers, `klamm consume --share` and docs/use/queues.md, with real brokers."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from harness.waiting import wait_for
 from integration.controller_processes import ControllerProcesses
 from klamm.broker.config import BrokerConfig
 from klamm.broker.server import BrokerServer
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -1,4 +1,4 @@
-"""The programs of docs/client-transactions.md write one invoice for each order, however often they are stopped."""
+"""The programs of docs/use/transactions.md write one invoice for each order, however often they are stopped."""
 
 from __future__ import annotations
 

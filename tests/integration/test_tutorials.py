@@ -1,4 +1,4 @@
-"""A reader follows docs/first-cluster.md and docs/learn-replication.md, and sees what they show."""
+"""A reader follows docs/tutorials/first-cluster.md and docs/tutorials/learn-replication.md, and sees what they show."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 

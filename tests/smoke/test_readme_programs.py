@@ -1,4 +1,4 @@
-"""The README's program for the SDK does what the README says. tests/readme/ runs its test."""
+"""The README's program for the SDK does what the README says. tests/docs/readme/ runs its test."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 import pytest
+from docs.readme import page
 from klamm.deploy.local import LocalCluster
-from readme import page
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,7 @@ from ....cluster.topic_config import topic_name_error
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicPartition
 from ....proto.kafka_types import NO_TAGS, WireWriter
-from ...log.producer_state import ProducerEntry
+from ...log.producers.producer_state import ProducerEntry
 from ..context import RequestContext
 from .shared.fields import number
 

@@ -20,7 +20,7 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import LeaderEpoch, Offset
 from ....proto.kafka_types import NO_TAGS, WireWriter, tagged
 from ...access.partitions import NOT_READABLE, limit_wait, with_refused
-from ...log.open_transactions import AbortedTransaction
+from ...log.producers.open_transactions import AbortedTransaction
 from ...replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..context import RequestContext
 from ..route import Deferred, Parts

@@ -20,11 +20,11 @@ from typing import Final, NamedTuple
 from ....cluster.process.file_system import FileSystem, sync_file
 from ....proto.errors import CorruptRecordError
 from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch, parse_header
-from ..aborted_transactions import IndexSource
 from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_config import LogConfig
-from ..open_transactions import AbortMarker
+from ..producers.aborted_transactions import IndexSource
+from ..producers.open_transactions import AbortMarker
 from ..removal_marks import NO_LIMIT
 from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import CLEANED_SUFFIX, Segment

@@ -25,7 +25,7 @@ from ....cluster.confirmed_clock import confirmed_wall_ms
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
-from ....proto.transport.shielding import to_the_end
+from ....transport.shielding import to_the_end
 from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_table import LogTable

@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Iterator
 
 from ....proto.records.batch import RecordBatchHeader
-from ..open_transactions import AbortMarker
+from ..producers.open_transactions import AbortMarker
 from .batch_filter import Cleaned, CleaningRules, filter_batch, filter_marker, without_records
 
 _END = 2**63

@@ -21,7 +21,7 @@ from uuid import UUID
 from ....proto.controller_pb2 import BrokerDisk
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, TopicId, TopicIdPartition, TopicPartition
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ..compaction.cleaner_config import LogCleanerConfig
 from ..disk_gauge import DiskGauge
 from ..errors import DiskFullError

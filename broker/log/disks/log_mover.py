@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from ....cluster.config_key import LONG_MAX
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import TopicIdPartition
-from ....proto.transport.shielding import to_the_end
+from ....transport.shielding import to_the_end
 from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
 from ..folder.names import future_name

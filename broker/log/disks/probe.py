@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from ....cluster.process.file_system import is_out_of_space, write_all
-from ....proto.transport.shielding import to_the_end
+from ....transport.shielding import to_the_end
 from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
 

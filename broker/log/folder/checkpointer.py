@@ -18,8 +18,8 @@ from ..epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
+from ..recovery.wrong_segment import NO_CRC, first_header
 from ..segments.segment import Segment
-from ..wrong_segment import NO_CRC, first_header
 from .checked_checkpoint import LogFacts
 from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from ....cluster.process.file_system import FileSystem, sync_file, write_all
 from ..checkpoints import PARTITION_METADATA, write_topic_id
-from ..recovery import LogPlace, Tail
+from ..recovery.loader import LogPlace, Tail
 from ..segments.segment import LOG_SUFFIX, Segment, file_name
 from ..segments.segment_scan import SegmentScan
 from .names import deleted_name

@@ -26,12 +26,12 @@ from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..errors import CorruptFileError
 from ..partition_log import PartitionLog
-from ..recovery import Listing
+from ..recovery.loader import Listing
+from ..recovery.wrong_segment import NO_CRC
 from ..segments.bit_flip import is_same_crc
 from ..segments.segment import LOG_SUFFIX, SUMMARY_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import is_damage
 from ..segments.segment_summary import SegmentSummary, read_summary
-from ..wrong_segment import NO_CRC
 from .names import FoundLog, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 

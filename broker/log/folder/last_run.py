@@ -22,7 +22,7 @@ from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import Offset
 from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs
 from ..errors import CorruptFileError
-from ..recovery import LastRun
+from ..recovery.loader import LastRun
 from .names import FoundLog
 from .offset_checkpoints import CheckpointedOffsets
 

@@ -37,7 +37,7 @@ from ..log_repair import LogRepair
 from ..log_table import HighWatermarkOf, LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
-from ..recovery import LastRun, LogPlace, create_log, load_log
+from ..recovery.loader import LastRun, LogPlace, create_log, load_log
 from ..segments.descriptor_pool import DescriptorPool
 from .checked_checkpoint import CHECKED_CHECKPOINT
 from .checkpointer import Checkpointer

@@ -15,7 +15,7 @@ from typing import Final
 from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, write_file_atomically
 from ....proto.errors import KafkaStorageError
-from ....proto.transport.shielding import to_the_end
+from ....transport.shielding import to_the_end
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..scrub import scrub_steps

@@ -19,8 +19,8 @@ from ....proto.recovery_pb2 import LogSurvey
 from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
-from ..producer_snapshots import SNAPSHOT_SUFFIX
-from ..producer_state import ProducerStates
+from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
+from ..producers.producer_state import ProducerStates
 from ..segments.segment import LOG_SUFFIX
 from ..segments.segment_scan import SegmentScan, WholeBatch
 from .epoch_starts import epoch_starts

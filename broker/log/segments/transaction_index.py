@@ -20,7 +20,7 @@ from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem, remove_if_present, sync_file, write_all
 from ..errors import CorruptFileError
-from ..open_transactions import AbortMarker
+from ..producers.open_transactions import AbortMarker
 from .segment_scan import is_damage
 
 _ENTRY: Final = struct.Struct(">hqqqq")

@@ -25,7 +25,7 @@ from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, chec
 from ....proto.records.check import RecordCheck
 from ....proto.records.compression import produced_records_of
 from ....proto.records.scan import with_offsets_in_order
-from ....proto.transport.shielding import shielded
+from ....transport.shielding import shielded
 from .prepared_batch import READ_MAX, PreparedBatch, UnpreparedBatch, may_be_invalid, with_times
 from .record_validation import find_errors
 from .topic_compression import needs_recompression, recompress

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ....proto.errors import KafkaStorageError
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
 from ...log.scrub import check_identities, scrub_log
 

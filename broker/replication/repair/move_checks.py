@@ -23,7 +23,7 @@ from ....cluster.features import LOGS_COMPARED_LEVEL
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
 from ....proto.identifiers import BrokerEpoch, BrokerId
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ..streams.command_sender import CommandSender, Submit
 from .log_reads import READ_AGAIN_SECONDS, LogReads, check_files
 

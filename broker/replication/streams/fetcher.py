@@ -16,7 +16,7 @@ from ....cluster.broker import Endpoint
 from ....cluster.invariant import InvariantError
 from ....proto.errors import ErrorCode, NetworkError
 from ....proto.identifiers import BrokerEpoch, BrokerId
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ..rules.replication_quota import ReplicationQuota
 from .follower_session import CREDIT_BYTES, FollowerSession
 from .lost_leaders import LostLeaders

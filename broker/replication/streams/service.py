@@ -27,7 +27,7 @@ from ....proto.replication_pb2 import (
     ReplicaFetchRequest,
     ReplicaFetchResponse,
 )
-from ....proto.transport.local_sockets import widen_local_sockets
+from ....transport.local_sockets import widen_local_sockets
 from ..repair.source import serve_range
 from ..rules.replication_quota import ReplicationQuota
 from .leader_session import LeaderSession

@@ -12,8 +12,8 @@ from ....cluster.broker import Endpoint
 from ....proto.errors import NetworkError, UnsupportedVersionError
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub
-from ....proto.transport.channels import replica_channel
-from ....proto.transport.node_network import TCP, NodeNetwork
+from ....transport.channels import replica_channel
+from ....transport.node_network import TCP, NodeNetwork
 
 _RANGE_SECONDS: Final = 30.0
 """Enough for a large batch. A broker that is down or cut off fails sooner, because it takes no connection."""

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from .guards import TransactionGuard, TransactionGuards
 from .verification import TransactionVerifier, TransactionWriter, VerificationRequest
 

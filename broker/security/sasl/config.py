@@ -28,7 +28,7 @@ _READABLE: Final = {PLAIN: "passwords", OAUTHBEARER: "tokens"}
 """What these mechanisms send as it is."""
 _UNSIGNED: Final = (
     "unsigned tokens are not supported; remove it, and either take OAUTHBEARER out of the mechanisms or set "
-    "sasl.oauthbearer.jwks.endpoint.url with issuer and audience (docs/client-logins.md)"
+    "sasl.oauthbearer.jwks.endpoint.url with issuer and audience (docs/security/client-logins.md)"
 )
 _KERBEROS: Final = "GSSAPI"
 _CHOICES: Final = f"must be a list of {', '.join(MECHANISMS)}"
@@ -52,7 +52,7 @@ def _parse_handler(text: str) -> str:
     if "OAuthBearerUnsecured" in text:
         raise ValueError(_UNSIGNED)
     if text and not _OWN_HANDLER.fullmatch(text):
-        raise ValueError("Klamm runs no code that settings name; remove it, and see docs/client-logins.md")
+        raise ValueError("Klamm runs no code that settings name; remove it, and see docs/security/client-logins.md")
     return text
 
 
@@ -96,7 +96,8 @@ class MechanismConfig:
         JAAS_CONFIG,
         None,
         parse_jaas,
-        "Kafka's login module for the mechanism. If that for PLAIN has [users](client-logins.md#users-in-jaas), only "
+        "Kafka's login module for the mechanism. If that for PLAIN has "
+        "[users](../security/client-logins.md#users-in-jaas), only "
         "they can log in by PLAIN.",
         is_sensitive=True,
     )

@@ -16,7 +16,7 @@ from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient

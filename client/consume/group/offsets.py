@@ -28,7 +28,7 @@ from ....proto.errors import (
     error_for,
 )
 from ....proto.identifiers import TopicPartition
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient

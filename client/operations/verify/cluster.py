@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, Unpack
 
 from ....proto.digest_pb2 import DigestReplicaRequest, DigestReplicaResponse
 from ....proto.errors import KafkaError
-from ....proto.transport.cancellation import end_tasks
+from ....transport.cancellation import end_tasks
 from ...admin import AsyncAdmin
 from ...arguments import CommonArguments
 from ...config import admin_config

@@ -106,7 +106,7 @@ class Verification:
             megabytes = sum(each.read_bytes for each in self.partitions) / 1e6
             return f"Checked {replicas} of {partitions} ({megabytes:,.1f} MB): all are whole and alike."
         bad = sum(not each.ok for each in self.partitions)
-        return f'Not verified: {bad} of {partitions}. See "Compare the replicas" in docs/durability.md.'
+        return f'Not verified: {bad} of {partitions}. See "Compare the replicas" in docs/internals/durability.md.'
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""

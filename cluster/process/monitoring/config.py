@@ -32,7 +32,8 @@ class MonitoringConfig:
         _DEFAULT_LISTENER,
         _parse_listener,
         "Where the node serves /metrics for Prometheus, /healthz and /readyz, as host:port. Whoever reaches it can "
-        "read the names of topics and groups. `none` switches it off. See [monitoring.md](monitoring.md).",
+        "read the names of topics and groups. `none` switches it off. See "
+        "[operations/monitoring.md](../operations/monitoring.md).",
     )
     must_listen: bool = False  # False: the address is only a default, and the node also starts without it
     dialect: str = setting(

@@ -10,8 +10,8 @@ from typing import Final
 
 from .... import __version__
 from ....proto.build_info import BUILD
-from ....proto.transport.local_sockets import open_descriptors
-from ....proto.transport.tls.certificates import expiry_times
+from ....transport.local_sockets import open_descriptors
+from ....transport.tls.certificates import expiry_times
 from .metrics import Family, Sample, counter, gauge, label
 
 _PERIOD_S: Final = 1.0

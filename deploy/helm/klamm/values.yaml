@@ -14,7 +14,7 @@ imagePullSecrets: []
 # The name of the cluster. Nodes refuse messages from another one.
 clusterId: klamm
 
-# Settings of the nodes, by the names in docs/configuration.md.
+# Settings of the nodes, by the names in docs/reference/configuration.md.
 settings: {}
 #  num.partitions: 6
 #  log.retention.ms: 86400000
@@ -29,7 +29,7 @@ resources:
     memory: 1Gi
 
 # The nodes know each other by certificates, which the pods make by themselves. To use those of your own authority, name
-# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/containers.md has the commands.
+# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/operations/containers.md has the commands.
 certificates:
   secretName: ""
 

@@ -7,7 +7,6 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-import typer
 from kio.schema.create_acls.v2.request import AclCreation, CreateAclsRequest
 from kio.schema.create_acls.v2.response import CreateAclsResponse
 from kio.schema.delete_acls.v2.request import DeleteAclsFilter, DeleteAclsRequest
@@ -16,6 +15,17 @@ from kio.schema.describe_acls.v2.request import DescribeAclsRequest
 from kio.schema.describe_acls.v2.response import DescribeAclsResponse
 from kio.static.primitive import i8
 
+from ....client.operations.acl_options import (
+    AclOptionError,
+    Grant,
+    Resource,
+    check_new,
+    entries,
+    filters,
+    parse_pattern_type,
+    parse_role,
+)
+from ....client.operations.acl_options import resources as named_resources
 from ....proto.access_control import (
     AccessControlEntry,
     AccessControlFilter,
@@ -25,8 +35,6 @@ from ....proto.access_control import (
     ResourceType,
 )
 from ....proto.errors import KafkaError
-from ...terminal.acl_options import Grant, Resource, check_new, entries, filters, parse_pattern_type, parse_role
-from ...terminal.acl_options import resources as named_resources
 from .client_settings import ClientSettings, add_connection_options
 from .connection import Connection, check, connect
 
@@ -52,14 +60,14 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     chosen = named_resources(given.topic, given.group, bool(given.cluster or given.idempotent), given.transactional_id)
     try:
         given.action(given, chosen, parse_pattern_type(given.resource_pattern_type))
-    except typer.BadParameter as error:
-        parser.error(error.message)
+    except AclOptionError as error:
+        parser.error(str(error))
 
 
 def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
     new = _named(given, chosen, pattern_type)
     if not new:
-        raise typer.BadParameter("say who: use --allow-principal or --deny-principal")
+        raise AclOptionError("say who: use --allow-principal or --deny-principal")
     # Scripts have such lines, and go on in Kafka. An allowance that never applies weakens nothing.
     idle = [entry for entry in new if entry.permission is Permission.ALLOW and entry.mistake()]
     for mistake in dict.fromkeys(entry.mistake() for entry in idle):
@@ -81,7 +89,7 @@ def _list(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: P
 def _remove(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
     named = _named(given, chosen, pattern_type)
     if not named and (given.operation or given.producer or given.consumer or given.allow_host or given.deny_host):
-        raise typer.BadParameter("say whose ACLs: use --allow-principal or --deny-principal")
+        raise AclOptionError("say whose ACLs: use --allow-principal or --deny-principal")
     wanted = filters(chosen, pattern_type, named)
     with connect(ClientSettings.of(given)) as connection:
         _print("Removing", _matching(connection, wanted))

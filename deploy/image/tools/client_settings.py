@@ -19,7 +19,7 @@ from ....cluster.settings.node_config import parse_properties
 from ....proto.errors import KafkaConfigurationError
 
 if TYPE_CHECKING:
-    from ....proto.transport.tls.certificates import TlsFiles
+    from ....transport.tls.certificates import TlsFiles
 
 _MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 _JAAS_FILE: Final = re.compile(r"-Djava\.security\.auth\.login\.config=(\S+)")
@@ -104,8 +104,8 @@ class ClientSettings:
         """None without TLS. :raises KafkaConfigurationError: a store cannot be used"""
         if not self.protocol.endswith("SSL"):
             return None
-        from ....proto.transport.tls.certificates import Certificates
-        from ....proto.transport.tls.ssl_contexts import client_context
+        from ....transport.tls.certificates import Certificates
+        from ....transport.tls.ssl_contexts import client_context
 
         context = client_context(Certificates(self.tls_files()))
         context.check_hostname = self.properties.get("ssl.endpoint.identification.algorithm") != ""
@@ -113,7 +113,7 @@ class ClientSettings:
 
     def tls_files(self) -> TlsFiles:
         """The stores, with their passwords."""
-        from ....proto.transport.tls.certificates import TlsFiles
+        from ....transport.tls.certificates import TlsFiles
 
         return TlsFiles(
             key_store=self._store("ssl.keystore.location", "ssl.keystore.key", "ssl.keystore.certificate.chain"),

@@ -16,10 +16,10 @@ from kio.schema.sasl_authenticate.v1.response import SaslAuthenticateResponse
 from kio.schema.sasl_handshake.v1.request import SaslHandshakeRequest
 from kio.schema.sasl_handshake.v1.response import SaslHandshakeResponse
 
+from ....client.network.kafka_port import kafka_call
 from ....client.network.scram import ScramLogin
 from ....client.structs import BrokerAddress
 from ....proto.errors import BrokerNotAvailableError, ErrorCode, NodeNotReadyError, error_for
-from ...terminal.kafka_port import kafka_call
 from .client_settings import ClientSettings, Login
 
 Response = TypeVar("Response")

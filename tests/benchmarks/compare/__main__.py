@@ -9,8 +9,9 @@ By default each row runs 5 rounds, the curves 3, which takes more than two hours
     make bench-compare ROUNDS=2 ROWS="1 2" ADD=1  # two more rounds of these; without ADD they replace the earlier ones
 
 Results are saved in build/, which `make clean` removes, each time that rows which share a cluster have run on both
-systems. `--publish` then writes docs/performance.md, its chart and docs/performance.json, if all rows have been
-measured on one machine and one build. `--pages` does that without measuring. Any change outside docs/, tests/ and
+systems. `--publish` then writes docs/internals/performance.md, its chart and docs/internals/performance.json, if all
+rows have been measured on one machine and one build. `--pages` does that without measuring. Any change outside docs/,
+tests/ and
 *.md makes another build.
 
 `--scale 0.1` does a tenth of the work, for a quick look. `--systems klamm` is `make bench`: it needs no Java, and has
@@ -36,12 +37,12 @@ from benchmarks.compare.page import COLUMNS, IncompleteError, cells, publish
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.systems import KLAMM, SYSTEMS
 from benchmarks.compare.table import BY_KEY, SETS
-from klamm.deploy.terminal.output import print_table
+from klamm.cli.terminal.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[3]
 RESULTS: Final = REPOSITORY / "build" / "benchmarks" / "compare.json"
 QUICK_RESULTS: Final = RESULTS.with_name("compare-quick.json")
-DOCS: Final = REPOSITORY / "docs"
+DOCS: Final = REPOSITORY / "docs" / "internals"
 
 
 def main() -> int:
@@ -111,7 +112,9 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument(
         "--out", type=Path, help=f"file for the results (default: {RESULTS}, or {QUICK_RESULTS.name} beside it)"
     )
-    parser.add_argument("--publish", action="store_true", help="then write docs/performance.md, its chart and results")
+    parser.add_argument(
+        "--publish", action="store_true", help="then write docs/internals/performance.md, its chart and results"
+    )
     parser.add_argument("--pages", action="store_true", help="write them from earlier results; measure nothing")
     return parser.parse_args()
 

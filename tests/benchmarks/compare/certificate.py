@@ -7,7 +7,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 HOST = "127.0.0.1"
 

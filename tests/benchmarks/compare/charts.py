@@ -1,4 +1,4 @@
-"""Charts as plain SVG: bars for the comparison with Apache Kafka, and curves for docs/scaling.md."""
+"""Charts as plain SVG: bars for the comparison with Apache Kafka, and curves for docs/operations/scaling.md."""
 
 from __future__ import annotations
 

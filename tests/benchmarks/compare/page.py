@@ -1,4 +1,5 @@
-"""Writes the generated part of docs/performance.md, between two marks; the text around them is written by hand.
+"""Writes the generated part of docs/internals/performance.md, between two marks; the text around them is written by
+hand.
 
 The page has one short table. Its lines are fixed here, whatever the results are, and figures outside it in which Klamm
 is behind are named below it. All samples are in performance.json beside the page.

@@ -17,7 +17,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command
 from klamm.deploy.machine.ports import PortReservation
-from klamm.deploy.schemas.registry_client import RegistryClient, RegistrySettings
+from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 
 PROGRAM: Final = loads.BENCHMARKS / "registry_load.py"
 SCHEMAS: Final = 10_000

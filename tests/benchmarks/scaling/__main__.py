@@ -1,4 +1,6 @@
-"""`make bench-scaling`: measures workers and the growth of costs, and writes the results into docs/scaling.md."""
+"""`make bench-scaling`: measures workers and the growth of costs, and writes the results into
+docs/operations/scaling.md.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ from benchmarks.compare.systems import KLAMM
 from benchmarks.scaling import workers
 from benchmarks.scaling.costs import CURVES, Curve, Point
 
-PAGE: Final = Path(__file__).parents[3] / "docs" / "scaling.md"
+PAGE: Final = Path(__file__).parents[3] / "docs" / "operations" / "scaling.md"
 _END: Final = "<!-- up to here -->"
 
 

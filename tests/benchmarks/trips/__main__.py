@@ -22,8 +22,8 @@ from benchmarks.compare.builds.build import earlier_build
 from benchmarks.compare.builds.cluster import BuildError
 from benchmarks.compare.builds.ratios import BEFORE
 from benchmarks.compare.results import Spread, number
+from klamm.cli.terminal.output import print_table
 from klamm.deploy.spare_cluster import VARIABLE
-from klamm.deploy.terminal.output import print_table
 
 REPOSITORY: Final = Path(__file__).parents[3]
 PROGRAM: Final = Path(__file__).with_name("program.py")

@@ -1,4 +1,6 @@
-"""`make access-table`: sends every request to Klamm and to Apache Kafka, and writes docs/access-by-request.md."""
+"""`make access-table`: sends every request to Klamm and to Apache Kafka, and writes
+docs/reference/access-by-request.md.
+"""
 
 from __future__ import annotations
 

@@ -44,8 +44,8 @@ from klamm.cluster.security.scram_credential import ScramCredential, ScramMechan
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import ErrorCode
-from klamm.proto.transport.channels import client_channel, error_number
-from klamm.proto.transport.login_metadata import LoginMessage
+from klamm.transport.channels import client_channel, error_number
+from klamm.transport.login_metadata import LoginMessage
 
 _CALL_SECONDS: Final = 20.0
 _OWN: Final = {

@@ -1,4 +1,4 @@
-"""What one line of docs/access-by-request.md stands for: a request, and exactly the rights that it needs."""
+"""What one line of docs/reference/access-by-request.md stands for: a request, and exactly the rights that it needs."""
 
 from __future__ import annotations
 

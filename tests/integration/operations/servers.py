@@ -1,4 +1,4 @@
-"""Stands in for the servers of docs/operations.md, so that its commands run on one machine and without root.
+"""Stands in for the servers of docs/operations/index.md, so that its commands run on one machine and without root.
 
 A server is a folder that takes the place of `/`. `systemctl` runs the ExecStart of the installed unit. `useradd`, `pip`
 and the creation of the venv do nothing: the server has this environment's `klamm`.

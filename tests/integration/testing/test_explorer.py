@@ -60,7 +60,7 @@ def run(*arguments: object, cwd: Path, **variables: str) -> subprocess.Completed
 
 
 def run_pytest(*arguments: object, cwd: Path, **variables: str) -> str:
-    options = ("-q", "-s", "-p", "klamm.deploy.pytest_plugin", "-p", "no:cacheprovider", "--klamm-brokers", "1")
+    options = ("-q", "-s", "-p", "klamm.testing.pytest_plugin", "-p", "no:cacheprovider", "--klamm-brokers", "1")
     return run(sys.executable, "-m", "pytest", *options, *arguments, cwd=cwd, **variables).stdout
 
 

@@ -1,6 +1,6 @@
 """Queues as tests and operators see them: the kit, `klamm queues`, the console, metrics and backups.
 
-Their pages are docs/testing-queues.md and docs/operating-queues.md.
+Their pages are docs/testing/queues.md and docs/operations/queues.md.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from harness.samples import sample
 from klamm.client import Admin, Job, ShareConsumer
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
-from klamm.deploy.console.records.contents import Contents
-from klamm.deploy.console.records.masks import Mask
-from klamm.deploy.console.records.settings import ConsoleSettings
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.records.contents import Contents
+from klamm.console.records.masks import Mask
+from klamm.console.records.settings import ConsoleSettings
+from klamm.console.visitors import Visitors
 from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.testing import Kit, SeenRequest, WaitTimeoutError
 

@@ -16,12 +16,12 @@ from klamm.broker.config import BrokerConfig
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.server import BrokerServer
 from klamm.client import Producer
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.visitors import Visitors
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command
-from klamm.proto.transport.tls.authority import CertificateAuthority
 from klamm.testing import Kit, LocalCluster, async_wait_until
+from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
 
@@ -46,7 +46,7 @@ def test_a_broker_without_the_option_imports_nothing_for_tests(monkeypatch: pyte
         with pytest.raises(ClusterStateError, match="testing=True"):
             Kit(cluster).time.advance(days=8)
         log = cluster.layout.brokers[0].log_path.read_text()
-    assert "import 'klamm.broker.server'" in log and "klamm.broker.testing" not in log
+    assert "import 'klamm.broker.server'" in log and "klamm.broker.faults" not in log
 
 
 @pytest.mark.parametrize(

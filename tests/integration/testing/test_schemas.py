@@ -1,4 +1,4 @@
-"""The kit's schema registry: its start, seeding and decoding, faults, cleaning, and docs/testing-schemas.md."""
+"""The kit's schema registry: its start, seeding and decoding, faults, cleaning, and docs/testing/schemas.md."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from harness.samples import sample
-from klamm.deploy.schemas.registry_client import (
+from klamm.schemas.registry_client import (
     RegistryClient,
     RegistryError,
     RegistrySettings,

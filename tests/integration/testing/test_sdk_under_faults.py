@@ -1,4 +1,4 @@
-"""The SDK's column of the table in docs/clients-under-faults.md. The letters A to I are those of that page.
+"""The SDK's column of the table in docs/reference/clients-under-faults.md. The letters A to I are those of that page.
 
 Each test is one program, and runs with one fault at a time. By default only the faults in `QUICK` are tried, with the
 blocking clients. `make test-sdk-faults` tries all, also with the async clients. That takes some minutes, because many
@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 from klamm.client import AsyncConsumer, AsyncProducer, Consumer, Producer, TopicPartition
+from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto import errors
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
 from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration

@@ -15,7 +15,7 @@ from harness.kafka_handlers import request_of
 from harness.klamm_command import run_klamm
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
-from klamm.deploy.console.visitors import Visitors
+from klamm.console.visitors import Visitors
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.proto.errors import ErrorCode
 from klamm.testing import Kit

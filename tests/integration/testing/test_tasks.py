@@ -1,4 +1,4 @@
-"""The tasks of tests/kit_tasks/ are short and work. Some run here, once and each with another library."""
+"""The tasks of tests/campaigns/kit_tasks/ are short and work. Some run here, once and each with another library."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[2]
-TASKS = TESTS / "kit_tasks" / "tasks.py"
+TASKS = TESTS / "campaigns" / "kit_tasks" / "tasks.py"
 CHOSEN = "seed_run or poison or second_member or commit_fails or is_refused or made_at_import"
 
 
@@ -22,6 +22,6 @@ def test_each_task_takes_less_than_ten_lines() -> None:
 
 @pytest.mark.integration
 def test_some_tasks_work() -> None:
-    command = [sys.executable, "-m", "pytest", "-p", "kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]
+    command = [sys.executable, "-m", "pytest", "-p", "campaigns.kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]
     done = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr

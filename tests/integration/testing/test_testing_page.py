@@ -1,4 +1,4 @@
-"""The files that docs/testing.md shows are one project, whose tests pass without a warning about a client."""
+"""The files that docs/testing/index.md shows are one project, whose tests pass without a warning about a client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Follows docs/test-a-service.md: each test fails as the page shows, until the page's change mends the service."""
+"""Follows docs/tutorials/test-a-service.md: each test fails as the page shows, until the page's change mends the
+service.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from harness.klamm_command import KLAMM, run_klamm
 from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
-from klamm.deploy.console.local_nodes import StandingNodes
+from klamm.console.local_nodes import StandingNodes
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from klamm.testing import Kit
@@ -69,7 +69,7 @@ def send(kit: Kit, value: str) -> Producer:
 
 
 def control_processes(folder: Path) -> list[psutil.Process]:
-    wanted = ["klamm.deploy.testing.control_main", str(folder / ".klamm")]
+    wanted = ["klamm.testing.control_main", str(folder / ".klamm")]
     return [each for each in psutil.process_iter(["cmdline"]) if (each.info["cmdline"] or [])[-2:] == wanted]
 
 

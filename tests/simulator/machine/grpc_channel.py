@@ -1,7 +1,7 @@
 """The client side of gRPC over the simulated network: it replaces `grpc.aio.insecure_channel`, as far as Klamm uses it.
 
 Its errors and the ways in which calls end are those of grpc.aio: `AioRpcError` with a status, `InvalidStateError` for a
-write to a finished call, `EOF` at the end of a stream. tests/tools/simulator/test_simulated_grpc.py runs the same tests
+write to a finished call, `EOF` at the end of a stream. tests/simulator/tests/test_simulated_grpc.py runs the same tests
 against both.
 """
 
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import grpc
 import grpc.aio
-from klamm.proto.transport.shielding import shielded
+from klamm.transport.shielding import shielded
 from simulator.machine.grpc_server import Bell, encoded
 from simulator.machine.network import End, Network
 from simulator.machine.process import Process

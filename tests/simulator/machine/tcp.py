@@ -2,7 +2,7 @@
 
 Backpressure: at most `WINDOW_BYTES` are in flight or unread. The rest waits in the transport's buffer, and the protocol
 is told to pause writing. There is no keepalive: while a direction is cut, its bytes wait, and time-outs are the
-protocols' task. tests/tools/simulator/test_simulated_tcp.py runs the same tests against this and the kernel's TCP.
+protocols' task. tests/simulator/tests/test_simulated_tcp.py runs the same tests against this and the kernel's TCP.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """`python -m simulator.mutants [NAME...] [--seeds 2000] [--first 0] [--jobs 2] [--write]`: which seeds find which bug.
 
-The exit code is 1 if a bug was not found. --write replaces the rows of docs/mutants.md with the results. --quick N
-plants only the bugs that took at most N/2 seeds when the page was written, and gives each of them N seeds.
+The exit code is 1 if a bug was not found. --write replaces the rows of tests/simulator/mutants/README.md with the
+results. --quick N plants only the bugs that took at most N/2 seeds when the page was written, and gives each of them N
+seeds.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=2_000, help="at most so many for each")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--jobs", type=int, default=2, help="worker processes")
-    parser.add_argument("--write", action="store_true", help="keep what was seen in docs/mutants.md")
+    parser.add_argument("--write", action="store_true", help="keep what was seen in tests/simulator/mutants/README.md")
     parser.add_argument("--quick", type=int, metavar="N", help="those that are found soon, within N seeds")
     given = parser.parse_args()
     if unknown := sorted(set(given.names) - set(known)):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log.aborted_transactions import AbortedTransactions
-from klamm.broker.log.recovery import _Loader
+from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
+from klamm.broker.log.recovery.loader import _Loader
 from simulator.mutants.mutant import Mutant, rewrite
 
 MUTANTS: Final = (

@@ -12,8 +12,8 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.leader_epochs import LeaderEpochs
 from klamm.broker.log.log_table import LogTable
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_state import ProducerStates
-from klamm.broker.log.recovery import _Loader
+from klamm.broker.log.producers.producer_state import ProducerStates
+from klamm.broker.log.recovery.loader import _Loader
 from klamm.broker.replication import partition as partition_module
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions

@@ -1,4 +1,4 @@
-"""The table of docs/mutants.md: each planted bug, what found it, and after how many seeds."""
+"""The table of tests/simulator/mutants/README.md: each planted bug, what found it, and after how many seeds."""
 
 from __future__ import annotations
 
@@ -11,17 +11,19 @@ from simulator.mutants import MUTANTS
 from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import Mutant
 
-PAGE: Final = Path(__file__).parents[3] / "docs" / "mutants.md"
+PAGE: Final = Path(__file__).parents[3] / "tests" / "simulator" / "mutants" / "README.md"
 _ROW: Final = re.compile(r"^\| `(\w+)`")
 _SEEN_COLUMNS: Final = 4
 _NOT_FOUND: Final = ("**not found**", "not run")
 _HEAD: Final = """# Planted bugs
 
-Would the [simulator](simulator.md) notice a bug? Each *mutant* below is a typical mistake in a replicated log.
+Would the [simulator](../../../docs/internals/simulator.md) notice a bug?
+Each *mutant* below is a typical mistake in a replicated log.
 `make mutants` plants it in the running code, and tries one seed after another until a run fails that succeeds
 without it. That command also generates this page: to change it, edit `tests/simulator/mutants/`.
 
-"Found by" names the [rule](rules.md) that the run broke. "Liveness" is a cluster that did not recover, and rule 0 is
+"Found by" names the [rule](../../../docs/internals/rules.md) that the run broke.
+"Liveness" is a cluster that did not recover, and rule 0 is
 a failure that no rule describes. Words after the number of seeds name the kinds of faults that the search chose.
 Each row shows its mutant's last run; the meaning of a seed changes with the code.
 

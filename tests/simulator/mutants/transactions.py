@@ -12,9 +12,9 @@ from klamm.broker.groups.committed_offsets import CommittedOffsets
 from klamm.broker.groups.group_replay import GroupReplay
 from klamm.broker.groups.transaction_offsets import TransactionOffsets
 from klamm.broker.groups.waiting_commits import WaitingCommits
-from klamm.broker.log.open_transactions import OpenTransactions
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_state import ProducerStates
+from klamm.broker.log.producers.open_transactions import OpenTransactions
+from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.replication import fetch
 from klamm.broker.replication.transactions.guards import TransactionGuards
 from klamm.broker.transactions import decisions, transaction

@@ -1,4 +1,4 @@
-"""The exception and the report of an oracle that saw a broken rule of docs/rules.md."""
+"""The exception and the report of an oracle that saw a broken rule of docs/internals/rules.md."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Final
 
 Rule = int | str
-"""A number in docs/rules.md, or an invariant of transactions such as "T9". Rule 0 stands for failures that no rule
-describes."""
+"""A number in docs/internals/rules.md, or an invariant of transactions such as "T9". Rule 0 stands for failures that no
+rule describes.
+"""
 
 
 class Breach(AssertionError):

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
-from klamm.broker.log.producer_state import ProducerStates
+from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.broker.replication.streams.leader_session import LeaderSession, Position

@@ -13,7 +13,7 @@ import pytest
 from klamm.broker.coordination import loader
 from klamm.broker.groups.classic.rebalance import Rebalance
 from klamm.broker.groups.coordinator import GroupCoordinator
-from klamm.broker.log.open_transactions import OpenTransactions
+from klamm.broker.log.producers.open_transactions import OpenTransactions
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.broker.transactions.transaction import Transaction
 from klamm.client import AsyncProducer

@@ -415,7 +415,7 @@ def _no_set_of_tasks() -> Iterator[None]:
 @contextmanager
 def _small_logs() -> Iterator[None]:
     """Lowers the limits for large logs, so that logs of a few kilobytes count as large."""
-    snapshots = "klamm.broker.log.producer_snapshots"
+    snapshots = "klamm.broker.log.producers.producer_snapshots"
     with (
         patch(f"{snapshots}._DISTANCE_BYTES", 400),
         patch(f"{snapshots}._WEIGHT", 1),

@@ -1,4 +1,4 @@
-"""Checks the rules of replication (docs/rules.md) on the replicas' world, while it runs and at its end."""
+"""Checks the rules of replication (docs/internals/rules.md) on the replicas' world, while it runs and at its end."""
 
 from __future__ import annotations
 

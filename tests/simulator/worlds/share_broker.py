@@ -9,11 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from klamm.broker.forwarding.forwarder import Forwarder
-from klamm.broker.forwarding.links import Link
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.share.state_service import StateService
 from klamm.broker.membership.producer_ids import ProducerIds
+from klamm.broker.peers.forwarder import Forwarder
+from klamm.broker.peers.links import Link
 from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers

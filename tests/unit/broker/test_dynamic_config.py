@@ -20,7 +20,7 @@ from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER, config_record
 from klamm.proto.errors import ErrorCode, KafkaConfigurationError
 from klamm.proto.problems_pb2 import ProblemKind
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 LOCATION = "listener.name.kafka.ssl.keystore.location"
 API_VERSIONS = bytes.fromhex("0000000a 0012 0000 00000001 ffff")

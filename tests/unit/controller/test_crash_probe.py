@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from klamm.cluster.broker import Endpoint
 from klamm.controller.crash_probe import refuses_connections
-from klamm.proto.transport.node_network import TCP, NodeNetwork
+from klamm.transport.node_network import TCP, NodeNetwork
 
 
 def test_a_port_is_closed_unless_somebody_listens() -> None:

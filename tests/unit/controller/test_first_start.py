@@ -16,7 +16,7 @@ from klamm.controller.raft.contract import DataFolderError
 from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.identifiers import NodeId
-from klamm.proto.transport.node_network import NodeNetwork
+from klamm.transport.node_network import NodeNetwork
 
 OLDER_VERSION = DescribeQuorumResponse(cluster_id="c" * 22)
 WITHOUT_DATA = DescribeQuorumResponse()

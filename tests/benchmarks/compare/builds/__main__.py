@@ -35,7 +35,7 @@ from benchmarks.compare.klamm_cluster import SCRAPED
 from benchmarks.compare.results import RowResult
 from benchmarks.compare.row import Row
 from benchmarks.compare.systems import KAFKA, MakeCluster
-from klamm.deploy.terminal.output import print_table
+from klamm.cli.terminal.output import print_table
 
 KEYS: Final = tuple(ROWS)
 ROUNDS: Final = 5

@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from klamm.broker.log.epoch_recovery import EpochRun
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.recovery import _Loader
+from klamm.broker.log.recovery.epoch_recovery import EpochRun
+from klamm.broker.log.recovery.loader import _Loader
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.rules.follower import SetAsideFirst

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_snapshots import ProducerSnapshots
+from klamm.broker.log.producers.producer_snapshots import ProducerSnapshots
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from klamm.proto.records.codec import read_batch

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_snapshots import ProducerSnapshots
+from klamm.broker.log.producers.producer_snapshots import ProducerSnapshots
 from klamm.proto.records.batch import RecordBatchHeader, batches
 from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 from simulator.oracles.breach import Report

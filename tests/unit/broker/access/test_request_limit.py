@@ -33,7 +33,7 @@ from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import ENTRIES_PER_COMMAND_MAX
 from klamm.proto.kafka_types import ELEMENTS_FOR_ANYBODY, ELEMENTS_MAX
-from klamm.proto.transport.channels import broker_server, client_channel, open_port
+from klamm.transport.channels import broker_server, client_channel, open_port
 
 CHECKED = Authorization(True)
 TOO_MANY = ELEMENTS_FOR_ANYBODY + 1

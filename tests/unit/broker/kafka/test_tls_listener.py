@@ -33,10 +33,10 @@ from klamm.cluster.settings.node_config import Address
 from klamm.cluster.settings.tls_keys import TlsConfig
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
-from klamm.proto.transport.tls import certificates
-from klamm.proto.transport.tls.authority import CertificateAuthority
-from klamm.proto.transport.tls.certificates import Certificates, TlsFiles
-from klamm.proto.transport.tls.ssl_contexts import client_context
+from klamm.transport.tls import certificates
+from klamm.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.certificates import Certificates, TlsFiles
+from klamm.transport.tls.ssl_contexts import client_context
 
 Test = Callable[[Serving], Awaitable[None]]
 

@@ -16,9 +16,9 @@ from harness.kafka_listener import HOST, Serving, run_as_a_broker_does, serving
 from harness.metadata_cluster import MetadataCluster
 from klamm.broker.kafka.wrong_protocol import recognize
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
+from klamm.client.network import kafka_port
 from klamm.client.network.cluster_client import WrongPortError
 from klamm.client.network.transport import translate
-from klamm.deploy.terminal import kafka_port
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
 
 

@@ -15,7 +15,7 @@ from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.offset_gaps import OFFSET_GAPS
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_state import ANY_PRODUCER, NO_PRODUCER
+from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
 from klamm.broker.log.removal_marks import REMOVAL_MARKS
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset

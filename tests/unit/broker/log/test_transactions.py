@@ -8,11 +8,11 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, content, end, new_log, reopened, write
 from harness.record_batches import record_batch
-from klamm.broker.log import open_transactions, producer_state
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.open_transactions import OpenTransactions
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_state import ANY_PRODUCER, ProducerStates
+from klamm.broker.log.producers import open_transactions, producer_state
+from klamm.broker.log.producers.open_transactions import OpenTransactions
+from klamm.broker.log.producers.producer_state import ANY_PRODUCER, ProducerStates
 from klamm.proto.errors import (
     InvalidProducerEpochError,
     InvalidTxnStateError,

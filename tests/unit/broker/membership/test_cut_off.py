@@ -15,8 +15,8 @@ from klamm.cluster.broker import BrokerRegistration
 from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.proto.identifiers import GRPC_LISTENER, BrokerEpoch, BrokerId
 from klamm.proto.replication_pb2_grpc import add_ReplicationServicer_to_server
-from klamm.proto.transport.channels import broker_server
-from klamm.proto.transport.node_network import TCP
+from klamm.transport.channels import broker_server
+from klamm.transport.node_network import TCP
 
 OWN = BrokerId(1)
 SILENT, WELL = False, True

@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 from harness.record_batches import record_batch
-from klamm.broker.log.producer_state import ProducerStates
+from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.replication.refused_batches import FORGOTTEN_AFTER_MS, GIVEN_UP_AFTER_MS, REFUSED_MAX, RefusedBatches
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch

@@ -14,7 +14,7 @@ from harness.http2_connection import PREFACE, settings
 from harness.kafka_listener import soon
 from klamm.broker.listeners import GrpcLimits
 from klamm.broker.rpc.connection_watch import ConnectionWatch, local_addresses
-from klamm.proto.transport.channels import broker_server, client_channel, open_port
+from klamm.transport.channels import broker_server, client_channel, open_port
 
 LATE_S = GrpcLimits().login_seconds_max
 

@@ -35,7 +35,7 @@ from klamm.proto.broker_pb2 import (
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.transport.channels import client_channel
+from klamm.transport.channels import client_channel
 from unit.broker.rpc.test_logins import (
     PASSWORD,
     SASL,

@@ -45,11 +45,11 @@ from klamm.proto.broker_pb2 import (
 from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
 from klamm.proto.errors import ErrorCode, NetworkError, RequestTimedOutError, SaslAuthenticationFailedError
-from klamm.proto.transport import channels
-from klamm.proto.transport.channels import broker_server, client_channel, open_port
-from klamm.proto.transport.login_metadata import LoginMessage
-from klamm.proto.transport.tls.authority import CertificateAuthority
-from klamm.proto.transport.tls.certificates import TlsFiles
+from klamm.transport import channels
+from klamm.transport.channels import broker_server, client_channel, open_port
+from klamm.transport.login_metadata import LoginMessage
+from klamm.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.certificates import TlsFiles
 
 USER, PASSWORD = "ann,=", "secret"
 MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")

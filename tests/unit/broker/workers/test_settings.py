@@ -21,7 +21,7 @@ from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.node.config import CombinedConfig
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.identifiers import BrokerId
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.authority import CertificateAuthority
 
 SETTINGS = {
     "node.id": "2",

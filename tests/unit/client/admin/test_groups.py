@@ -21,8 +21,8 @@ from klamm.proto.errors import (
     UnknownMemberIdError,
     WakeupError,
 )
+from unit.cli.test_client_commands import klamm
 from unit.client.test_consumer import fill
-from unit.deploy.cli.test_client_commands import klamm
 
 P0, P1 = TopicPartition("orders", 0), TopicPartition("orders", 1)
 

@@ -14,7 +14,7 @@ from klamm.client import Admin, Consumer, Producer, ProducerFencedError, TopicPa
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.structs import AbortTransactionSpec, TransactionListing
 from klamm.proto.errors import ErrorCode, TransactionalIdNotFoundError, UnknownTopicOrPartitionError
-from unit.deploy.cli.test_client_commands import klamm
+from unit.cli.test_client_commands import klamm
 
 PARTITION = TopicPartition("orders", 1)
 

@@ -13,7 +13,7 @@ from klamm.client.network import transport
 from klamm.client.structs import BrokerAddress
 from klamm.proto.broker_pb2 import MetadataRequest
 from klamm.proto.errors import NetworkError, UnknownServerError
-from klamm.proto.transport import channels
+from klamm.transport import channels
 
 
 class Relay:

@@ -111,7 +111,7 @@ def test_a_broker_that_is_closed_to_other_machines_is_as_the_controllers_see_it(
 
 
 def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_machines() -> None:
-    page = (Path(__file__).parents[4] / "docs" / "troubleshooting.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[4] / "docs" / "operations" / "troubleshooting.md").read_text(encoding="utf-8")
     section = page.partition("## What the status says")[2].partition("\n## ")[0]
     rows = [
         re.escape(row).replace(r"\.\.\.", ".+") for row in re.findall(r"^\| (?!`|-)(.+?) \| ", section, re.MULTILINE)

@@ -13,7 +13,7 @@ from klamm.client.admin.share_structs import ShareOffsets, ShareRange, ShareReco
 from klamm.client.operations.archive.share_groups import with_new_offsets, with_new_origins
 from klamm.client.operations.dead_letters import DeadLetter, LostJobError, Origin, Sender, job_of, origin_of
 from klamm.client.operations.queues import Backlog, attempts_text, backlog_of
-from klamm.deploy.console.records.masks import Mask, mask_of_record
+from klamm.console.records.masks import Mask, mask_of_record
 from klamm.proto.records.codec import build_batch, new_builder, read_batch
 
 DONE, OPEN = ShareRecordState.ACKNOWLEDGED, ShareRecordState.AVAILABLE

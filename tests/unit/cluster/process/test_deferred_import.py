@@ -20,7 +20,7 @@ if sys.argv[1] == "launcher":
 def show():
     print(*(name for name, module in sys.modules.items() if type(module) is types.ModuleType))
 node_imports.import_program("klamm.broker")
-node_imports.import_package("klamm.broker.testing")
+node_imports.import_package("klamm.broker.faults")
 show()
 list(node_imports.import_ahead(["klamm.broker"]))
 show()
@@ -41,7 +41,7 @@ BY_SETTINGS = {
     "klamm.broker.security.sasl.plain",
     "klamm.broker.security.sasl.scram",
     "klamm.broker.workers.processes",
-    "klamm.proto.transport.tls.pem",
+    "klamm.transport.tls.pem",
 }
 NEVER_AHEAD = {"cryptography", "urllib.request"}
 

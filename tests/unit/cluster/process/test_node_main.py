@@ -14,7 +14,7 @@ import argparse, asyncio, sys
 from types import SimpleNamespace
 from klamm.cluster.process.monitoring.config import MonitoringConfig
 from klamm.cluster.process.node_main import argument_parser, run_process, serve
-from klamm.proto.transport.node_network import TCP
+from klamm.transport.node_network import TCP
 
 class Node:
     failure, left_logs_open = None, False

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import grpc.aio
 import pytest
 from klamm.cluster.process.open_files import grpc_connections_max, node_connections_max
-from klamm.proto.transport import channels
+from klamm.transport import channels
 
 
 def test_the_limit_of_open_files_is_raised_to_what_is_allowed() -> None:

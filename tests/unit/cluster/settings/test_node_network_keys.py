@@ -18,9 +18,9 @@ from klamm.cluster.settings.node_network_keys import (
 )
 from klamm.cluster.settings.setting import keys_of
 from klamm.proto.errors import KafkaConfigurationError
-from klamm.proto.transport.node_identity import NodeRole
-from klamm.proto.transport.node_network import TCP, NodeNetwork
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.node_identity import NodeRole
+from klamm.transport.node_network import TCP, NodeNetwork
+from klamm.transport.tls.authority import CertificateAuthority
 
 PREFIX = "listener.name.nodes.ssl"
 CA = CertificateAuthority.create("Test CA", time.time())

@@ -8,9 +8,9 @@ import pytest
 from harness.seen_requests import seen
 from klamm.deploy.control.fault_table import FaultTable
 from klamm.deploy.control.rule_check import check_rule
-from klamm.deploy.testing.fault_target import FaultTarget
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
-from klamm.proto.testing.seen_request import SeenPartition
+from klamm.faults.fault_rule import Action, FaultRule, Selector
+from klamm.faults.seen_request import SeenPartition
+from klamm.testing.fault_target import FaultTarget
 
 LOSE = Action(kind="lose_request")
 

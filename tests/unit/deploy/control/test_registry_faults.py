@@ -7,9 +7,9 @@ import re
 import pytest
 from harness.repository import ROOT
 from klamm.deploy.control.rule_check import check_rule
-from klamm.proto.testing.api_errors import API_ERRORS
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
-from klamm.proto.testing.registry_apis import REGISTRY_APIS, registry_api_of, topic_of
+from klamm.faults.api_errors import API_ERRORS
+from klamm.faults.fault_rule import Action, FaultRule, Selector
+from klamm.faults.registry_apis import REGISTRY_APIS, registry_api_of, topic_of
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_the_topic_of_a_subject() -> None:
 
 
 def test_the_page_lists_all_names_and_none_is_kafkas() -> None:
-    page = (ROOT / "docs" / "testing-schemas.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "testing" / "schemas.md").read_text(encoding="utf-8")
     assert re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE) == list(REGISTRY_APIS)
     assert not REGISTRY_APIS.keys() & API_ERRORS.keys()
 

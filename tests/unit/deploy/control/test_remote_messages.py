@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from klamm.deploy.control.fault_table import FaultStatus
 from klamm.deploy.control.remote_messages import decode, encode
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
-from klamm.proto.testing.seen_request import SeenPartition, SeenRequest
+from klamm.faults.fault_rule import Action, FaultRule, Selector
+from klamm.faults.seen_request import SeenPartition, SeenRequest
 
 
 def test_values_come_back_equal() -> None:

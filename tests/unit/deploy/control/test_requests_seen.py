@@ -10,9 +10,9 @@ from harness.seen_requests import seen
 from klamm.deploy.control import request_log
 from klamm.deploy.control.fault_table import FaultStatus
 from klamm.deploy.control.timeline import timeline, why_not_hit
-from klamm.proto.testing.fault_rule import Action, FaultRule, Selector
-from klamm.proto.testing.messages import encode, request_of
-from klamm.proto.testing.seen_request import SeenPartition, SeenRequest
+from klamm.faults.fault_rule import Action, FaultRule, Selector
+from klamm.faults.messages import encode, request_of
+from klamm.faults.seen_request import SeenPartition, SeenRequest
 
 
 def at(topic: str, offset: int | None, records: int = 0, partition: int = 0) -> SeenPartition:

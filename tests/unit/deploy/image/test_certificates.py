@@ -11,7 +11,7 @@ import pytest
 from harness.kubernetes_api import KubernetesApi
 from klamm.deploy.image.certificates import main
 from klamm.deploy.image.kubernetes_secret import KubernetesSecret
-from klamm.proto.transport.tls.pem import read_certificates
+from klamm.transport.tls.pem import read_certificates
 
 SHARED = ("--cluster=orders", "--controllers=0,1,2")
 

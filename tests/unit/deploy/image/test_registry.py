@@ -16,9 +16,9 @@ from klamm.deploy.image.other_images import is_for_registry_alone
 from klamm.deploy.image.registry import registry_settings
 from klamm.deploy.image.registry_brokers import find_brokers
 from klamm.deploy.image.registry_variables import PREFIX, SERVERS, registry_variables
-from klamm.deploy.registry.settings import RegistrySettings
 from klamm.proto.errors import KafkaConfigurationError
-from klamm.proto.transport.tls.node_authority import create_node_authority
+from klamm.registry.settings import RegistrySettings
+from klamm.transport.tls.node_authority import create_node_authority
 
 
 def settings_of(**variables: str) -> RegistrySettings:

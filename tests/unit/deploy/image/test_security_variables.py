@@ -18,9 +18,9 @@ from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.problems_pb2 import ProblemKind
-from klamm.proto.transport.node_identity import NodeRole
-from klamm.proto.transport.node_protection import login_token
-from klamm.proto.transport.tls.authority import CertificateAuthority
+from klamm.transport.node_identity import NodeRole
+from klamm.transport.node_protection import login_token
+from klamm.transport.tls.authority import CertificateAuthority
 
 ONE_OF_THREE = {
     "HOSTNAME": "kafka-1",

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from klamm.deploy.cli.certs import create_authority
+from klamm.cli.certs import create_authority
 from klamm.deploy.machine.security_files import create_secrets, remove_secrets
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 

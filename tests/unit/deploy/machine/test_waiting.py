@@ -15,7 +15,7 @@ import pytest
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.polling import monotonic
 from klamm.deploy.machine.waiting import async_wait_until, wait_until
-from klamm.proto.transport.real_time import wall_time
+from klamm.transport.real_time import wall_time
 
 
 def in_a_task(condition: Callable[[], Any], **options: Any) -> Any:

@@ -62,7 +62,7 @@ def test_a_name_that_differs_on_purpose_is_no_typing_error(name: str, topic: str
 
 
 def test_the_page_lists_every_kind_and_says_which_every_cluster_has() -> None:
-    page = (Path(__file__).resolve().parents[4] / "docs" / "client-warnings.md").read_text(encoding="utf-8")
+    page = (Path(__file__).resolve().parents[4] / "docs" / "testing" / "client-warnings.md").read_text(encoding="utf-8")
     rows = dict(re.findall(r"^\| `(\w+)` \|.*\|(.*)\|$", page, re.MULTILINE))
     assert set(rows) == set(WarningKind)
     assert {kind for kind, where in rows.items() if where.strip()} == set(IN_BROKERS)

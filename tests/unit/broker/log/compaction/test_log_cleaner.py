@@ -27,7 +27,7 @@ from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.producer_state import ANY_PRODUCER
+from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError

@@ -12,8 +12,8 @@ from harness.keyed_logs import COMPACTED, CleanedDisk, append_keyed
 from harness.log_builder import end
 from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.compaction.transaction_filter import AbortedRecords
-from klamm.broker.log.open_transactions import AbortMarker
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.producers.open_transactions import AbortMarker
 from klamm.proto.errors import InvalidProducerEpochError
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import DELETE_HORIZON_FLAG, RecordBatchHeader

@@ -1,4 +1,4 @@
-"""The leader's pure rules. The numbers in the tests' names are those of docs/rules.md."""
+"""The leader's pure rules. The numbers in the tests' names are those of docs/internals/rules.md."""
 
 from __future__ import annotations
 

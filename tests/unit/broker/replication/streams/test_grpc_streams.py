@@ -30,7 +30,7 @@ from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.metadata_pb2 import Endpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPosition
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.transport.channels import broker_server
+from klamm.transport.channels import broker_server
 
 TOPIC_ID = UUID(int=77).bytes
 PARTITIONS = 3

@@ -1,0 +1,161 @@
+"""Requests at the gRPC listener as calls that faults can hit."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ...faults.agent.call import error_of
+from ...faults.fault_rule import FaultRule
+from ...faults.seen_request import SeenRequest
+from ...proto import broker_pb2
+from ...proto.errors import ErrorCode
+from ..access.partitions import with_refused
+from ..replication.partition_request import ProduceOutcome
+from ..rpc.service import Append
+from .grpc_context import EndedCall
+from .grpc_messages import GrpcApi, add_refused, described, fail, fail_entries, request_fields, without
+from .seen_parts import produced, seen_batch
+
+Outcomes = Sequence[ProduceOutcome]
+
+
+class UnaryCall:
+    """A request of any API but Produce. `handle` is the real method. A response is its message, or an `EndedCall`."""
+
+    def __init__(self, api: GrpcApi, request: Any, handle: Callable[[Any], Awaitable[Any]]) -> None:
+        self._api = api
+        self._request = request
+        self._handle = handle
+
+    def fields(self) -> dict[str, Any]:
+        """What the request says, as arguments of `SeenRequest`."""
+        return request_fields(self._api, self._request)
+
+    def start(self) -> Awaitable[Any]:
+        return self._response_to(self._request)
+
+    async def _response_to(self, request: Any) -> Any:
+        try:
+            return await self._handle(request)
+        except EndedCall as ended:
+            return ended
+
+    def can_fail(self, rule: FaultRule) -> bool:
+        if not self._api.request_entries or self._api.asked(self._request):
+            return True
+        return rule.fails_whole_response and self._api.name != "Metadata"
+
+    async def refuse(self, rule: FaultRule) -> Any:
+        api, request = self._api, self._request
+        if api.name == "Metadata":  # the client needs the brokers in any case
+            return self.with_error(await self.start(), rule)
+        if self._fails_whole(rule):
+            return self._whole_error(api.response_class(), rule)
+        rest = without(api, request, rule.fails)
+        if api.name == "Fetch":
+            rest.max_wait_ms = 0  # a fetch with an error is answered at once
+        response = await self._response_to(rest) if api.asked(rest) else api.response_class()
+        if not isinstance(response, EndedCall):
+            add_refused(api, request, response, error_of(rule), rule.fails)
+        return response
+
+    def with_error(self, response: Any, rule: FaultRule) -> Any:
+        api, error = self._api, error_of(rule)
+        if isinstance(response, EndedCall):
+            return EndedCall.of(error)
+        if api.name == "Metadata":
+            return _with_metadata_error(response, rule)
+        if self._fails_whole(rule):
+            return self._whole_error(response, rule)
+        fail_entries(api, response, error, rule.fails)
+        return response
+
+    def _fails_whole(self, rule: FaultRule) -> bool:
+        """False if the error goes to entries. As in Kafka, it goes to all of them if there is no other place for it."""
+        if not self._api.asked(self._request):
+            return True
+        # A real broker ends the call if the controllers refuse a whole command.
+        has_place = hasattr(self._api.response_class(), "error_code") or hasattr(self._request, "command")
+        return rule.fails_whole_response and has_place
+
+    def _whole_error(self, response: Any, rule: FaultRule) -> Any:
+        if not hasattr(response, "error_code"):
+            return EndedCall.of(error_of(rule))
+        fail(response, error_of(rule), about=self._request)
+        return response
+
+    def with_throttle(self, response: Any, pause_ms: int) -> Any:
+        """These responses have no throttle time. The client only notices that its next request waits."""
+        return response
+
+    def describe(self, request: SeenRequest, response: Any) -> SeenRequest:
+        if isinstance(response, EndedCall):
+            return replace(request, error=response.error.name)
+        return described(self._api, request, response)
+
+
+def _with_metadata_error(response: broker_pb2.MetadataResponse, rule: FaultRule) -> broker_pb2.MetadataResponse:
+    for topic in response.topics:
+        if rule.selector.partition is None or rule.fails_whole_response:
+            failing: list[Any] = [topic] if rule.fails(topic.name, None) else []
+        else:
+            failing = [each for each in topic.partitions if rule.fails(topic.name, each.partition)]
+        for each in failing:
+            fail(each, error_of(rule))
+    return response
+
+
+class ProduceCall:
+    """A produce request. `append` begins the real work, and `refuse_batch` tells the appender of a refusal, so that the
+    producer's later batches do not overtake this one."""
+
+    def __init__(
+        self,
+        request: broker_pb2.ProduceRequest,
+        append: Append,
+        refuse_batch: Callable[[broker_pb2.PartitionProduceRequest, ErrorCode], ProduceOutcome],
+    ) -> None:
+        self._request = request
+        self._append = append
+        self._refuse_batch = refuse_batch
+
+    def fields(self) -> dict[str, Any]:
+        """What the request says, as arguments of `SeenRequest`."""
+        request = self._request
+        partitions = tuple(seen_batch(each.topic, each.partition, each.records) for each in request.partitions)
+        return {"acks": request.acks, "transactional_id": request.transactional_id or None, "partitions": partitions}
+
+    def start(self) -> Awaitable[Outcomes]:
+        return self._append(self._request)
+
+    def can_fail(self, rule: FaultRule) -> bool:
+        return True
+
+    def refuse(self, rule: FaultRule) -> Awaitable[Outcomes]:
+        request, refused = self._request, {}
+        rest = broker_pb2.ProduceRequest(
+            acks=request.acks, timeout_ms=request.timeout_ms, transactional_id=request.transactional_id
+        )
+        for place, each in enumerate(request.partitions):
+            if rule.fails(each.topic, each.partition):
+                refused[place] = self._refuse_batch(each, error_of(rule))
+            else:
+                rest.partitions.append(each)
+        return _merged(self._append(rest) if rest.partitions else None, refused)
+
+    def with_error(self, response: Outcomes, rule: FaultRule) -> Outcomes:
+        failed = ProduceOutcome(error_of(rule), error_of(rule).message)
+        results = zip(self._request.partitions, response, strict=True)
+        return [failed if rule.fails(each.topic, each.partition) else done for each, done in results]
+
+    def with_throttle(self, response: Outcomes, pause_ms: int) -> Outcomes:
+        return response
+
+    def describe(self, request: SeenRequest, response: Outcomes) -> SeenRequest:
+        return produced(request, response)
+
+
+async def _merged(others: Awaitable[Outcomes] | None, refused: dict[int, ProduceOutcome]) -> Outcomes:
+    return with_refused([] if others is None else await others, refused)

@@ -1,0 +1,158 @@
+"""What the gRPC service Records does, as calls that faults can hit, with the names of Kafka's requests.
+
+Publish is "Produce", and Read is "Fetch". In a stream of TakeJobs, the subscription is a "ShareGroupHeartbeat", each
+message with jobs a "ShareFetch", and each message with acknowledgements a "ShareAcknowledge".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ...faults.agent.call import error_of
+from ...faults.fault_rule import FaultRule
+from ...faults.seen_request import SeenPartition, SeenRequest
+from ...proto import records_pb2 as pb
+from .grpc_context import EndedCall
+from .seen_parts import error_name, first_error
+
+Place = tuple[str, int, int]
+"""The topic, partition and offset of a job."""
+
+
+class WholeCall:
+    """A call that an error ends as a whole. A response is a message, or an `EndedCall`."""
+
+    def __init__(self, work: Callable[[], Awaitable[Any]], **fields: Any) -> None:
+        self._work = work
+        self._fields = fields
+
+    def fields(self) -> dict[str, Any]:
+        """What the request says, as arguments of `SeenRequest`."""
+        return self._fields
+
+    async def start(self) -> Any:
+        try:
+            return await self._work()
+        except EndedCall as ended:
+            return ended
+
+    def can_fail(self, rule: FaultRule) -> bool:
+        return True
+
+    async def refuse(self, rule: FaultRule) -> Any:
+        return EndedCall.of(error_of(rule))
+
+    def with_error(self, response: Any, rule: FaultRule) -> Any:
+        return EndedCall.of(error_of(rule))
+
+    def with_throttle(self, response: Any, pause_ms: int) -> Any:
+        return response
+
+    def describe(self, request: SeenRequest, response: Any) -> SeenRequest:
+        if isinstance(response, EndedCall):
+            return replace(request, error=response.error.name)
+        if isinstance(response, pb.PublishResponse):
+            topic = request.partitions[0].topic
+            places = [(topic, each.partition, each.offset) for each in response.records if not each.error_code]
+            return replace(request, partitions=seen_records(places) or request.partitions)
+        if isinstance(response, pb.ReadResponse) and response.records:
+            first = response.records[0].offset
+            read = replace(request.partitions[0], offset=first, records=response.next_offset - first)
+            return replace(request, partitions=(read,))
+        if isinstance(response, pb.TakeJobsResponse) and response.HasField("joined"):
+            return replace(request, member_id=response.joined.member_id)
+        return request
+
+
+def publish_call(request: pb.PublishRequest, work: Callable[[], Awaitable[Any]]) -> WholeCall:
+    """Before the work, the partitions are known only as far as the client has chosen them."""
+    counts = Counter(each.partition if each.HasField("partition") else None for each in request.records)
+    asked = tuple(SeenPartition(topic=request.topic, partition=at, records=count) for at, count in counts.items())
+    return WholeCall(work, acks=-1, partitions=asked or (SeenPartition(topic=request.topic),))
+
+
+def read_call(request: pb.ReadRequest, work: Callable[[], Awaitable[Any]]) -> WholeCall:
+    offset = None if request.offset < 0 else request.offset
+    asked = SeenPartition(topic=request.topic, partition=request.partition, offset=offset)
+    return WholeCall(work, isolation_level=int(request.read_committed), partitions=(asked,))
+
+
+def seen_records(places: Sequence[Place]) -> tuple[SeenPartition, ...]:
+    """The first offset and the number of the records in each partition."""
+    offsets: dict[tuple[str, int], list[int]] = {}
+    for topic, partition, offset in places:
+        offsets.setdefault((topic, partition), []).append(offset)
+    return tuple(
+        SeenPartition(topic=topic, partition=partition, offset=min(each), records=len(each))
+        for (topic, partition), each in offsets.items()
+    )
+
+
+Results = list[pb.AcknowledgementResult]
+Acknowledge = Callable[[Sequence[pb.Acknowledgement]], Awaitable[Results]]
+
+
+class AcknowledgeCall:
+    """The acknowledgements of one message. An error goes to the results of jobs, and the stream goes on."""
+
+    def __init__(
+        self, acknowledgements: Sequence[pb.Acknowledgement], places: dict[int, Place], acknowledge: Acknowledge
+    ) -> None:
+        """`places` are by the id of a job. They lack those that the stream does not hold."""
+        self._acknowledgements = acknowledgements
+        self._places = places
+        self._acknowledge = acknowledge
+
+    def fields(self) -> dict[str, Any]:
+        """What the request says, as arguments of `SeenRequest`."""
+        ranges: dict[tuple[str, int], list[tuple[int, int, str]]] = {}
+        for each in self._acknowledgements:
+            if each.job_id in self._places and each.outcome in pb.Outcome.values():
+                topic, partition, offset = self._places[each.job_id]
+                outcome = pb.Outcome.Name(each.outcome).lower()
+                ranges.setdefault((topic, partition), []).append((offset, offset, outcome))
+        seen = (SeenPartition(topic=t, partition=p, acknowledged=tuple(each)) for (t, p), each in ranges.items())
+        return {"partitions": tuple(seen)}
+
+    def start(self) -> Awaitable[Results]:
+        return self._acknowledge(self._acknowledgements)
+
+    def can_fail(self, rule: FaultRule) -> bool:
+        return True
+
+    def refuse(self, rule: FaultRule) -> Awaitable[Results]:
+        others = self._acknowledge([each for each in self._acknowledgements if not self._fails(each.job_id, rule)])
+        refused = [_failed(each, rule) for each in self._acknowledgements if self._fails(each.job_id, rule)]
+
+        async def merged() -> Results:
+            return [*await others, *refused]
+
+        return asyncio.ensure_future(merged())
+
+    def with_error(self, response: Results, rule: FaultRule) -> Results:
+        return [_failed(each, rule) if self._fails(each.job_id, rule) else each for each in response]
+
+    def with_throttle(self, response: Results, pause_ms: int) -> Results:
+        return response
+
+    def describe(self, request: SeenRequest, response: Results) -> SeenRequest:
+        failed = (each for each in response if each.error_code and each.job_id in self._places)
+        errors = {self._places[each.job_id][:2]: error_name(each.error_code) for each in failed}
+        partitions = tuple(
+            replace(each, error=errors.get((each.topic, each.partition or 0))) for each in request.partitions
+        )
+        return replace(request, partitions=partitions, error=first_error(partitions))
+
+    def _fails(self, job_id: int, rule: FaultRule) -> bool:
+        return rule.fails(*self._places[job_id][:2]) if job_id in self._places else rule.fails_whole_response
+
+
+def _failed(asked: pb.Acknowledgement | pb.AcknowledgementResult, rule: FaultRule) -> pb.AcknowledgementResult:
+    error = error_of(rule)
+    return pb.AcknowledgementResult(
+        job_id=asked.job_id, outcome=asked.outcome, error_code=error, error_message=error.message
+    )

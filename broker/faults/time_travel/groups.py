@@ -1,0 +1,113 @@
+"""Ages consumer groups: the sessions of silent members, the rebalances that wait for them, and committed offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from typing import TYPE_CHECKING, Any
+
+from ....cluster.confirmed_clock import confirmed_wall_ms
+from ....cluster.process.deferred_import import importable_later
+from ....faults.seen_request import KIT_CLIENT_PREFIX
+from ...coordination.shard import ShardState
+from ...groups.coordinator import GroupCoordinator
+from ...groups.group_request import LeaveRequest, LeavingMember
+from .advances import Advances, MemberKey
+from .clients import Clients
+
+if TYPE_CHECKING:
+    from ...groups import serving
+    from ...groups.group import MemberTimeouts
+    from ...groups.shard import GroupEntry, GroupShard
+else:
+    serving = importable_later("klamm.broker.groups.serving")
+
+
+class GroupAgeing:
+    """Each method may be called at any time, and returns what it has yet to wait for."""
+
+    def __init__(self, groups: GroupCoordinator, advances: Advances, clients: Clients) -> None:
+        self._groups = groups
+        self._advances = advances
+        self._clients = clients
+
+    def _entries(self) -> Iterator[tuple[GroupShard, GroupEntry]]:
+        for shard in self._groups.shards():
+            for entry in tuple(shard.entries.values()):
+                if shard.state is ShardState.ACTIVE and shard.holds(entry):
+                    yield shard, entry
+
+    def members(self) -> list[list[Any]]:
+        """Group id, member id, how long it has been quiet, and whether it is connected, if the group knows."""
+        return [
+            [entry.key, each.member_id, each.quiet_ms, _is_connected(each)]
+            for shard, entry in self._entries()
+            for each in _timeouts(shard, entry)
+        ]
+
+    async def end_sessions(self, dead: Container[MemberKey]) -> list[str]:
+        """Removes the members whose time is over, and those in `dead` whatever their time."""
+        waiting = []
+        for shard, entry in self._entries():
+            overdue, passed_over = [], []
+            for member in _timeouts(shard, entry):
+                key = (entry.key, member.member_id)
+                is_late = self._is_late(shard, key, member)
+                if key in dead or self._has_expired(shard, key, member) or (is_late and not member.keeps_place):
+                    overdue.append(LeavingMember(member.member_id, None, "a test has moved time past its time-out"))
+                elif is_late:
+                    passed_over.append(member.member_id)
+            if overdue and (error := (await self._groups.leave(LeaveRequest(entry.key, tuple(overdue)))).error):
+                waiting.append(f"members of group {entry.key} cannot be removed: {error.name}")
+            if passed_over and isinstance(group := entry.machine, serving.ClassicGroup) and shard.holds(entry):
+                shard.carry_out(entry, group, group.go_on_without(passed_over, shard.clock.monotonic_ms()))
+        return waiting
+
+    def _has_expired(self, shard: GroupShard, key: MemberKey, member: MemberTimeouts) -> bool:
+        added_ms = self._advances.for_member(key, self._heard_ms(shard, key))
+        return added_ms > 0 and added_ms >= member.session_left_ms
+
+    def _is_late(self, shard: GroupShard, key: MemberKey, member: MemberTimeouts) -> bool:
+        """True if the rebalance has waited long enough for the member."""
+        if member.rebalance_left_ms is None:
+            return False
+        since_ms = max(self._heard_ms(shard, key), shard.clock.wall_ms() - member.rebalance_waited_ms)
+        added_ms = self._advances.for_member(key, since_ms)
+        return added_ms > 0 and added_ms >= member.rebalance_left_ms
+
+    def _heard_ms(self, shard: GroupShard, key: MemberKey) -> int:
+        return shard.clock.wall_ms() - shard.clock.monotonic_ms() + int(self._clients.heard_s(key) * 1000)
+
+    async def expire_offsets(self) -> list[str]:
+        waiting = []
+        for shard, entry in self._entries():
+            if not self._has_old_offsets(shard, entry):
+                continue
+            if confirmed_wall_ms(shard.clock) is None:
+                return ["no offset expires while the clock is in doubt"]
+            serving.OffsetRemoval(shard, self._advances.for_stored).expire_group(entry)
+            if error := await shard.committed_through(shard.log.log_end_offset()):
+                waiting.append(f"the expiry of the offsets of group {entry.key} is not replicated: {error.name}")
+        return waiting
+
+    def _has_old_offsets(self, shard: GroupShard, entry: GroupEntry) -> bool:
+        """Other groups are left alone: the expiry would also remove one that is only empty."""
+        added_ms, wall_ms = self._advances.for_stored, shard.clock.wall_ms()
+        offsets = shard.offsets.latest(entry.key).values()
+        if any(each.expire_timestamp_ms is not None and added_ms(each.commit_timestamp_ms) for each in offsets):
+            return True
+        since_ms = min((each.commit_timestamp_ms for each in offsets), default=entry.machine.offsets_expire_since_ms)
+        if since_ms is None or not added_ms(since_ms):
+            return False
+        return wall_ms - since_ms + added_ms(since_ms) >= shard.context.config.offsets_retention_ms
+
+
+def _is_connected(member: MemberTimeouts) -> bool | None:
+    """For a member of which no broker has seen a request."""
+    if member.client_id is None:
+        return False  # no harm is done if it does live: it is given another member id
+    return member.client_id.startswith(KIT_CLIENT_PREFIX) or member.is_connected
+
+
+def _timeouts(shard: GroupShard, entry: GroupEntry) -> list[MemberTimeouts]:
+    found = serving.group_with_members(shard, entry.key)
+    return [] if found is None else found[1].member_timeouts(shard.clock.monotonic_ms())

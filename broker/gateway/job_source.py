@@ -1,0 +1,186 @@
+"""Takes jobs from one leader for one stream.
+
+A client asks for a number of jobs, but nobody knows which leader has them. So leaders that had enough last time are
+asked one after another, without a wait. At each other leader one request waits. If that brings jobs which are not
+wanted any more, they are returned at once, and their delivery does not count. That leader then takes turns, too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from collections.abc import Sequence
+from typing import Final, NamedTuple, Protocol
+
+from ...proto.errors import ErrorCode, KafkaError, NetworkError, RequestTimedOutError, ShareSessionNotFoundError
+from ...proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest, ForwardedResponse
+from ...proto.identifiers import BrokerId
+from ...proto.records_pb2 import Job
+from ..peers.links import Link, Links, ask
+from ..peers.routing import Backoff
+from .caller import Caller
+from .memory import RESPONSE_BYTES, reserved
+from .outbox import Outbox
+
+TAKE_MAX: Final = 500
+"""Jobs in one request to a leader."""
+_WAIT_MS: Final = 10_000
+_RESPONSE_MS: Final = 30_000
+"""A request that times out ends the session and all its locks. A dead leader shows in the metadata sooner."""
+_TURN_SECONDS: Final = 0.1
+"""A leader that hangs keeps the others waiting for no longer than this."""
+_LARGE_WAIT_MS: Final = 100
+"""For a large record, which another member may be looking at just now. Its memory is reserved during the wait."""
+_WARN_AFTER_SECONDS: Final = 5.0
+
+
+class Session(NamedTuple):
+    """A share session at a leader. Its locks end with it, and it ends with its link."""
+
+    link: Link
+    session_id: str
+
+
+class Taker(Protocol):
+    """The stream that the jobs are for."""
+
+    caller: Caller
+    outbox: Outbox
+    turns: asyncio.Lock
+    group_id: str
+    member_id: str
+
+    @property
+    def leader_count(self) -> int: ...
+
+    def deliver(self, session: Session, jobs: Sequence[Job]) -> None: ...
+
+
+class JobSource:
+    """`run` goes on until it is cancelled, or raises an error that the client must hear of."""
+
+    def __init__(self, taker: Taker, links: Links, leader: BrokerId) -> None:
+        self._taker = taker
+        self._links = links
+        self._leader = leader
+        self._partitions: Sequence[ForwardedPartition] = ()
+        self._session: Session | None = None
+        self._has_backlog = True
+        self._takes = 0
+        self._open_take = 0  # the number of the take whose jobs have not arrived
+        self._large_bytes = 0  # the size of a record that the leader has kept back
+        self._problems: dict[str, float] = {}  # since when each has lasted; infinite once the client was warned
+
+    def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
+        if partitions == self._partitions:
+            return
+        self._partitions = partitions
+        if self._session is not None:
+            self._session.link.tell(self._borrow(self._session))
+
+    def close(self) -> None:
+        """Releases all jobs that were taken here. Those that are still on their way here lose no attempt."""
+        session, self._session = self._session, None
+        if session is not None:
+            session.link.tell(ForwardedRequest(close_session=session.session_id, lost_take=self._open_take))
+
+    async def run(self) -> None:
+        backoff = Backoff()
+        while True:
+            await self._taker.outbox.until_jobs_are_wanted()
+            try:
+                session = self._session or await self._open()
+                max_bytes = await self._taker.caller.before_fetch(RESPONSE_BYTES)
+                await self._taker.caller.memory.until_free(0)
+                if room_bytes := self._large_bytes:
+                    await self._take_large(session, max_bytes, room_bytes)
+                elif self._has_backlog and self._taker.leader_count > 1:
+                    await self._take_in_turn(session, max_bytes)
+                else:
+                    self._taker.deliver(session, await self._take(session, max_bytes, _WAIT_MS))
+                backoff.reset()
+            except KafkaError as error:
+                if not error.retriable:
+                    raise
+                if isinstance(error, NetworkError | RequestTimedOutError | ShareSessionNotFoundError):
+                    self.close()  # it may hold jobs that never arrived
+                self._note_problems([f"broker {self._leader} gives no jobs: {error}"])
+                await backoff.pause()
+
+    async def _open(self) -> Session:
+        session = self._session = Session(self._links.to(self._leader), uuid.uuid4().hex)
+        try:
+            await ask(session.link, self._borrow(session), _RESPONSE_MS)
+        except KafkaError:
+            self.close()
+            raise
+        return session
+
+    def _borrow(self, session: Session) -> ForwardedRequest:
+        borrow = ForwardedRequest.Borrow(
+            session_id=session.session_id,
+            group_id=self._taker.group_id,
+            member_id=self._taker.member_id,
+            partitions=self._partitions,
+        )
+        return ForwardedRequest(borrow=borrow)
+
+    async def _take_large(self, session: Session, max_bytes: int, room_bytes: int) -> None:
+        async with reserved(self._taker.caller.memory, room_bytes):
+            jobs = await self._take(session, max_bytes, _LARGE_WAIT_MS)
+        self._taker.deliver(session, jobs)
+
+    async def _take_in_turn(self, session: Session, max_bytes: int) -> None:
+        turns, has_turn = self._taker.turns, True
+
+        def end_turn() -> None:
+            nonlocal has_turn
+            if has_turn:
+                has_turn = False
+                turns.release()
+
+        await turns.acquire()
+        timer = None
+        try:
+            await self._taker.outbox.until_jobs_are_wanted()
+            timer = asyncio.get_running_loop().call_later(_TURN_SECONDS, end_turn)
+            self._taker.deliver(session, await self._take(session, max_bytes, 0))
+        finally:
+            end_turn()
+            if timer is not None:
+                timer.cancel()
+
+    async def _take(self, session: Session, max_bytes: int, max_wait_ms: int) -> Sequence[Job]:
+        count = min(self._taker.outbox.credit, TAKE_MAX)
+        if not count:  # another leader has delivered during the wait for the quota
+            return ()
+        self._open_take = self._takes = self._takes + 1
+        take = ForwardedRequest.Take(
+            session_id=session.session_id,
+            max_records=count,
+            max_bytes=max_bytes,
+            max_wait_ms=max_wait_ms,
+            record_bytes_max=self._large_bytes or RESPONSE_BYTES,
+            number=self._takes,
+        )
+        response = await ask(session.link, ForwardedRequest(take=take), max_wait_ms + _RESPONSE_MS)
+        self._open_take, self._large_bytes = 0, response.too_large_bytes
+        self._has_backlog = len(response.jobs) >= count
+        self._report(response)
+        return response.jobs
+
+    def _report(self, response: ForwardedResponse) -> None:
+        for warning in response.warnings:
+            self._taker.outbox.add_warning(warning)
+        if response.failures or self._problems:
+            errors = [(each, ErrorCode.of(each.error_code)) for each in response.failures]
+            self._note_problems([f"{it.topic}-{it.partition} gives no jobs: {error.message}" for it, error in errors])
+
+    def _note_problems(self, problems: Sequence[str]) -> None:
+        """Warns the client once about each lasting problem. Most are brief, while a leader or coordinator moves."""
+        now_s = asyncio.get_running_loop().time()
+        self._problems = {problem: self._problems.get(problem, now_s) for problem in problems}
+        for problem, since_s in self._problems.items():
+            if now_s - since_s >= _WARN_AFTER_SECONDS:
+                self._problems[problem] = float("inf")
+                self._taker.outbox.add_warning(f"{problem}; the broker keeps trying")

@@ -1,0 +1,246 @@
+"""One call of TakeJobs. The broker is a member of the share group on behalf of its client.
+
+The member takes jobs from every partition of its topics, whatever the coordinator has assigned to it. An assignment
+spares a Kafka client connections, but would leave a worker idle while another partition has jobs. And each change of it
+would end the locks of jobs that are being worked on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import uuid
+from collections import defaultdict, deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.security.acls import Operation
+from ...proto.errors import (
+    GroupAuthorizationFailedError,
+    InvalidGroupIdError,
+    InvalidRequestError,
+    KafkaError,
+    NetworkError,
+)
+from ...proto.forwarding_pb2 import ForwardedPartition
+from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, BrokerId
+from ...proto.kafka_types import STRING_BYTES_MAX
+from ...proto.records_pb2 import Job, Joined, Subscription, TakeJobsRequest, TakeJobsResponse
+from ...transport.cancellation import end_tasks
+from ..groups.coordinator import GroupCoordinator
+from ..peers.forwarder import Forwarder
+from ..security.sasl.exchange import LoginError
+from .caller import Caller
+from .held_jobs import HeldJobs, Timed, give_back
+from .job_source import JobSource, Session
+from .membership import Membership
+from .outbox import RESULTS_MAX, Outbox
+
+TOPICS_MAX: Final = 1_000
+_KEPT_BYTES_MAX: Final = 256 * 1024
+"""gRPC keeps a stream's last response until the next one. So a larger one is followed by an empty one."""
+
+
+class _Unwritten(NamedTuple):
+    """Jobs that count against the memory of their connection."""
+
+    last_job_id: int
+    size_bytes: int
+    release: Callable[[], None]
+
+
+class JobStream:
+    """Implements `Taker`."""
+
+    def __init__(
+        self, forwarder: Forwarder, groups: GroupCoordinator, caller: Caller, subscription: Subscription, timed: Timed
+    ) -> None:
+        """:raises KafkaError: the subscription is not valid, or the client lacks a right."""
+        self._forwarder = forwarder
+        self._topics = _topics_of(subscription)
+        self._known: list[TopicImage | None] | None = None  # what the sources were made for; None before the join
+        self._sources: dict[BrokerId, tuple[JobSource, asyncio.Task[None]]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._is_ending = False
+        self._failure: BaseException | None = None
+        self._allowed_by: object = object()  # the rules of access that were checked last
+        self._timed = timed
+        self._unwritten: deque[_Unwritten] = deque()
+        self.caller = caller
+        self.outbox = Outbox()
+        self.turns = asyncio.Lock()
+        self.group_id = subscription.group
+        self.member_id = str(uuid.uuid4())
+        self._held = HeldJobs(self.outbox, self._spawn, timed)
+        if subscription.client_id:
+            caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
+        self._check_rights()
+        self._membership = Membership(forwarder.links, groups, self, self._topics)
+
+    @property
+    def leader_count(self) -> int:
+        return len(self._sources)
+
+    async def serve(
+        self, first: TakeJobsRequest, requests: AsyncIterator[TakeJobsRequest]
+    ) -> AsyncGenerator[TakeJobsResponse, None]:
+        """The responses. Acknowledgements that were read get their results before an error ends the stream.
+
+        :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a right.
+        """
+        try:
+            with self._timed():
+                await self._membership.join()
+            if self._is_ending:
+                raise self._failure or NetworkError("the client has left")
+            self._spawn(self._membership.stay())
+            self._known = []
+            self.metadata_applied(self._forwarder.image())
+            self._spawn(self._read(first, requests))
+            yield TakeJobsResponse(joined=Joined(member_id=self.member_id))
+            while (response := await self.outbox.next_response()) is not None:
+                yield response
+                if response.jobs and self._free_memory(response.jobs[-1].id) > _KEPT_BYTES_MAX:
+                    yield (response := TakeJobsResponse())
+            if self._failure is not None:
+                raise self._failure
+            self._release()
+            await self._membership.leave()
+        finally:
+            self.close()
+            await end_tasks(*self._tasks)
+
+    def end(self, failure: BaseException | None = None) -> None:
+        """Takes no more jobs, and ends the stream after the results that are owed."""
+        if self._is_ending:
+            return
+        self._is_ending, self._failure = True, failure
+        for _, task in self._sources.values():
+            task.cancel()
+        self._held.take_back(self.outbox.close())
+
+    def close(self) -> None:
+        """Releases all jobs and leaves the group, without a wait."""
+        self._release()
+        self._membership.close()
+        self._free_memory(math.inf)
+
+    def _free_memory(self, last_job_id: float) -> int:
+        """Frees the memory of the jobs that have been written, and returns their size in bytes."""
+        freed_bytes = 0
+        while self._unwritten and self._unwritten[0].last_job_id <= last_job_id:
+            written = self._unwritten.popleft()
+            written.release()
+            freed_bytes += written.size_bytes
+        return freed_bytes
+
+    def _release(self) -> None:
+        self.end()
+        for task in self._tasks:
+            task.cancel()
+        for source, _ in self._sources.values():
+            source.close()
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work, name="job-stream")
+        self._tasks.add(task)
+        task.add_done_callback(self._task_ended)
+        return task
+
+    def _task_ended(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (failure := task.exception()) is not None:
+            self.end(failure)
+
+    async def _read(self, first: TakeJobsRequest, requests: AsyncIterator[TakeJobsRequest]) -> None:
+        self._receive(first)
+        async for request in requests:
+            if self._is_ending:
+                return
+            if request.HasField("subscription"):
+                raise InvalidRequestError("only the first request has a subscription; open another stream to change it")
+            self._receive(request)
+            await self.outbox.until_requests_are_taken()
+        self.end()
+
+    def _receive(self, request: TakeJobsRequest) -> None:
+        if request.take < 0 or len(request.acknowledgements) > RESULTS_MAX:
+            raise InvalidRequestError(f"take must be 0 or more, and a request may have {RESULTS_MAX} acknowledgements")
+        self._check_rights()
+        if request.acknowledgements:
+            self._held.acknowledge(request.acknowledgements)
+        if request.stop:
+            self.outbox.stop()
+        elif not self._is_ending:
+            self.outbox.add_credit(request.take)
+
+    def deliver(self, session: Session, jobs: Sequence[Job]) -> None:
+        """Sends as many as the client wants now, and returns the others to their leader."""
+        if not jobs:
+            return
+        try:
+            self.caller.check_login()
+            self._check_rights()
+        except (KafkaError, LoginError):
+            give_back(session, jobs)
+            raise
+        count = 0 if self.caller.memory.is_full else min(len(jobs), self.outbox.credit)
+        if count and not self.caller.may_be_sent(lambda: sum(job.ByteSize() for job in jobs[:count])):
+            count = 0
+        size_bytes = 0
+        for job in jobs[:count]:
+            self._held.add(session, job)
+            size_bytes += self.outbox.add_job(job)
+        if count:
+            self._unwritten.append(_Unwritten(jobs[count - 1].id, size_bytes, self.caller.memory.hold(size_bytes)))
+        if count < len(jobs):
+            give_back(session, jobs[count:])
+
+    def _check_rights(self) -> None:
+        """At each request and each delivery (rule 29). It is cheap unless the ACLs have changed."""
+        view = self.caller.view
+        rules = view.broker.authorizer.rules
+        if rules is self._allowed_by:
+            return
+        if view.rights.group_error(Operation.READ, self.group_id):
+            raise GroupAuthorizationFailedError(f"{view.client.principal} needs Read on the group {self.group_id}")
+        for topic in self._topics:
+            self.caller.check_readable(topic)
+        self._allowed_by = rules
+
+    def metadata_applied(self, image: MetadataImage) -> None:
+        """Follows the topics and their leaders."""
+        topics = [image.topics.get(name) for name in self._topics]
+        if self._known is None or self._is_ending or topics == self._known:
+            return
+        self._known = topics
+        self._membership.topics_changed()
+        led = _by_leader(filter(None, topics))
+        for leader in [leader for leader in self._sources if leader not in led]:
+            source, task = self._sources.pop(leader)
+            task.cancel()
+            source.close()
+        for leader, partitions in led.items():
+            if leader not in self._sources:
+                source = JobSource(self, self._forwarder.links, leader)
+                self._sources[leader] = source, self._spawn(source.run())
+            self._sources[leader][0].set_partitions(partitions)
+
+
+def _by_leader(topics: Iterable[TopicImage]) -> dict[BrokerId, list[ForwardedPartition]]:
+    led = defaultdict(list)
+    for topic in topics:
+        for each in topic.partitions:
+            if each.leader is not None:
+                name = ForwardedPartition(topic=topic.name, topic_id=topic.topic_id.bytes, partition=each.partition)
+                led[each.leader].append(name)
+    return led
+
+
+def _topics_of(subscription: Subscription) -> list[str]:
+    if not 0 < len(subscription.topics) <= TOPICS_MAX:
+        raise InvalidRequestError(f"the first request needs a subscription with a group and 1 to {TOPICS_MAX} topics")
+    if not 0 < len(subscription.group.encode()) <= STRING_BYTES_MAX:
+        raise InvalidGroupIdError(f"the subscription needs a group with a name of 1 to {STRING_BYTES_MAX} bytes")
+    return sorted(set(subscription.topics))

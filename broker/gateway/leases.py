@@ -1,0 +1,246 @@
+"""Jobs at the leader of their partitions: a member's share session, with plain records in place of batches."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict, deque
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+from ...cluster.process.bounded_log import BoundedLog
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.errors import ErrorCode, InvalidRecordError, ShareSessionNotFoundError, error_for
+from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
+from ...proto.identifiers import TopicIdPartition, topic_id_of
+from ...proto.records.batch import batches
+from ..peers.decoding import IndexedBatch
+from ..peers.forwarder import Forwarder
+from ..peers.leader import RECORD_OVERHEAD_BYTES
+from ..peers.service import Held
+from ..shares.lending import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
+
+if TYPE_CHECKING:
+    from ..shares.borrower import LocalBorrower
+    from ..shares.lender import LocalLender
+
+_log: Final = BoundedLog(logging.getLogger(__name__))
+
+_REFUSALS: Final = (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST)
+"""With these errors, one bad acknowledgement fails all others of its partition, and none is applied."""
+
+
+class Leases:
+    """One per broker. Its public methods are handlers of `ForwardingService`."""
+
+    def __init__(self, lender: LocalLender, forwarder: Forwarder) -> None:
+        self._lender = lender
+        self._forwarder = forwarder
+
+    async def borrow(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        asked = request.borrow
+        if asked.session_id not in held:
+            borrower = self._lender.open(asked.group_id, asked.member_id)
+            if isinstance(borrower, ErrorCode):
+                raise error_for(borrower)
+            held[asked.session_id] = _Lease(borrower, self._forwarder)
+        _lease(held, asked.session_id).set_partitions(asked.partitions)
+        return ForwardedResponse()
+
+    async def take(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        return await _lease(held, request.take.session_id).take(request.take)
+
+    async def acknowledge(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        asked = request.acknowledge
+        return ForwardedResponse(error_codes=await _lease(held, asked.session_id).acknowledge(asked.acknowledgements))
+
+    async def close_session(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        if (lease := held.pop(request.close_session, None)) is not None:
+            try:
+                if request.lost_take and isinstance(lease, _Lease):
+                    await lease.take_back(request.lost_take)
+            finally:
+                lease.close()
+        return ForwardedResponse()
+
+
+def _lease(held: Held, session_id: str) -> _Lease:
+    lease = held.get(session_id)
+    if not isinstance(lease, _Lease) or lease.borrower.is_closed:
+        raise ShareSessionNotFoundError
+    return lease
+
+
+class _Lease:
+    def __init__(self, borrower: LocalBorrower, forwarder: Forwarder) -> None:
+        self.borrower: Final = borrower
+        self._forwarder = forwarder
+        self._topics: dict[TopicIdPartition, str] = {}
+        self._partitions: dict[tuple[str, int], TopicIdPartition] = {}
+        self._taking = asyncio.Lock()
+        self._last_take = 0
+        self._last_jobs: list[Acquisition] = []  # without their batches
+
+    def close(self) -> None:
+        self.borrower.close()
+
+    def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
+        before = self._topics
+        self._topics = {TopicIdPartition(topic_id_of(each.topic_id), each.partition): each.topic for each in partitions}
+        self._partitions = {(topic, name.partition): name for name, topic in self._topics.items()}
+        self.borrower.change_partitions(self._topics, [name for name in before if name not in self._topics])
+
+    async def take(self, asked: ForwardedRequest.Take) -> ForwardedResponse:
+        limits = FetchLimits(asked.max_records, True, asked.max_bytes, 1, asked.max_wait_ms)
+        async with self._taking:
+            self._last_take, self._last_jobs = asked.number, []
+            acquisitions = await self.borrower.acquire(limits)
+            jobs = _Jobs(asked, self.borrower.lock_duration_ms)
+            try:
+                unsent = await self._decode_all(acquisitions, jobs)
+            except asyncio.CancelledError:
+                self.borrower.give_back(acquisitions)
+                raise
+            if unsent:  # it must begin before `take_back` goes on
+                self._forwarder.links.spawn(self.borrower.acknowledge(unsent))
+        for warning in jobs.response.warnings:
+            _log.warning("job_not_decoded group=%r problem=%r", self.borrower.group_id, warning)
+        return jobs.response
+
+    async def take_back(self, number: int) -> None:
+        """The jobs of this `take` have reached nobody, so their delivery does not count. It may still be running."""
+        self.borrower.end_wait()
+        async with self._taking:
+            if number == self._last_take:
+                self.borrower.give_back(self._last_jobs)
+
+    async def _decode_all(
+        self, acquisitions: Sequence[Acquisition], jobs: _Jobs
+    ) -> dict[TopicIdPartition, list[Acknowledgement]]:
+        unsent, sent = {}, []
+        for each in acquisitions:
+            topic = self._topics.get(each.partition)
+            if topic is None:  # removed in the meantime, which has released its records
+                continue
+            if each.error:
+                jobs.response.failures.add(topic=topic, partition=each.partition.partition, error_code=each.error)
+                continue
+            if others := await self._decode(topic, each, jobs):
+                unsent[each.partition] = others
+            sent.append(each._replace(batches=b"", ranges=tuple(_without(each.ranges, others))))
+        self._last_jobs = sent
+        return unsent
+
+    async def _decode(self, topic: str, acquisition: Acquisition, jobs: _Jobs) -> list[Acknowledgement]:
+        """Adds the jobs of one partition. Returns what becomes of the acquired offsets that are not among them."""
+        jobs.begin(topic, acquisition.partition.partition)
+        for position, header in batches(acquisition.batches):
+            ranges = [
+                AcquiredRange(max(first, header.base_offset), min(last, header.last_offset), count)
+                for first, last, count in acquisition.ranges
+                if first <= header.last_offset and last >= header.base_offset
+            ]
+            batch = None
+            if ranges and not header.is_control and not jobs.is_full:
+                batch = await self._forwarder.batches.get(topic, jobs.partition, acquisition.batches, position, header)
+            for each in ranges:
+                if batch is None:
+                    kind = AcknowledgeType.GAP if header.is_control else AcknowledgeType.RETURN
+                    jobs.unsent.append(Acknowledgement(each.first_offset, each.last_offset, kind))
+                else:
+                    await jobs.add(batch, each)
+        return jobs.unsent
+
+    async def acknowledge(self, asked: Sequence[ForwardedAcknowledgement]) -> list[ErrorCode]:
+        """One error code for each. A job whose lock has ended does not fail the others."""
+        names = [self._partitions.get((each.topic, each.partition)) for each in asked]
+        singles = [Acknowledgement(it.offset, it.offset, AcknowledgeType(it.outcome), it.reason) for it in asked]
+        grouped = defaultdict(list)
+        for name, each in zip(names, singles, strict=True):
+            if name is not None:
+                grouped[name].append(each)
+        found = await self.borrower.acknowledge({name: sorted(each, key=_offset) for name, each in grouped.items()})
+        errors = [ErrorCode.INVALID_RECORD_STATE if name is None else found[name] for name in names]
+        again = {
+            place: self.borrower.acknowledge({name: [singles[place]]})
+            for place, name in enumerate(names)
+            if name is not None and len(grouped[name]) > 1 and errors[place] in _REFUSALS
+        }
+        for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
+            (errors[place],) = outcome.values()
+        return errors
+
+
+def _offset(acknowledgement: Acknowledgement) -> int:
+    return acknowledgement.first_offset
+
+
+def _without(ranges: Sequence[AcquiredRange], holes: Sequence[Acknowledgement]) -> Iterator[AcquiredRange]:
+    """Both ascend, and each hole lies within one range."""
+    left = deque(holes)
+    for first, last, count in ranges:
+        offset = first
+        while left and left[0].first_offset <= last:
+            hole = left.popleft()
+            if offset < hole.first_offset:
+                yield AcquiredRange(offset, hole.first_offset - 1, count)
+            offset = hole.last_offset + 1
+        if offset <= last:
+            yield AcquiredRange(offset, last, count)
+
+
+class _Jobs:
+    """A response that is being filled. Compressed records may be far larger than the batches that were acquired."""
+
+    def __init__(self, asked: ForwardedRequest.Take, lock_duration_ms: int) -> None:
+        self._bytes_left = asked.max_bytes
+        self._record_bytes_max = asked.record_bytes_max
+        self._lock_duration_ms = lock_duration_ms
+        self._time_slice = TimeSlice()
+        self._topic, self.partition = "", 0
+        self.response: Final = ForwardedResponse()
+        self.unsent: list[Acknowledgement] = []
+
+    @property
+    def is_full(self) -> bool:
+        return bool(self.response.too_large_bytes or (self._bytes_left <= 0 and self.response.jobs))
+
+    def begin(self, topic: str, partition: int) -> None:
+        self._topic, self.partition, self.unsent = topic, partition, []
+
+    async def add(self, batch: IndexedBatch, acquired: AcquiredRange) -> None:
+        next_offset, last_offset, delivery_count = acquired
+        if batch.problem:
+            self._undecodable(next_offset, last_offset, batch.problem)
+            return
+        for place in batch.places(next_offset, last_offset):
+            if not self.is_full and 0 < self._record_bytes_max < batch.size_at(place):
+                self.response.too_large_bytes = batch.size_at(place)
+            if self.is_full:
+                self.unsent.append(Acknowledgement(next_offset, last_offset, AcknowledgeType.RETURN))
+                return
+            offset = batch.offset_at(place)
+            if next_offset < offset:
+                self.unsent.append(Acknowledgement(next_offset, offset - 1, AcknowledgeType.GAP))
+            next_offset = offset + 1
+            self._add_one(batch, place, delivery_count)
+            await self._time_slice.pause()
+        if next_offset <= last_offset:
+            self.unsent.append(Acknowledgement(next_offset, last_offset, AcknowledgeType.GAP))
+
+    def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int) -> None:
+        job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
+        job.record.topic, job.record.partition = self._topic, self.partition
+        self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES
+        try:
+            batch.decode(place, job.record)
+        except InvalidRecordError as error:
+            del self.response.jobs[-1]
+            self._undecodable(batch.offset_at(place), batch.offset_at(place), str(error))
+
+    def _undecodable(self, first_offset: int, last_offset: int, problem: str) -> None:
+        """It counts as a failed attempt: another client may be able to decode it, and the attempts have a limit."""
+        place = f"offsets {first_offset} to {last_offset} of {self._topic}-{self.partition}"
+        self.response.warnings.append(f"{place} cannot be decoded, which counts as a failed attempt: {problem}")
+        reason = f"it cannot be decoded: {problem}"
+        self.unsent.append(Acknowledgement(first_offset, last_offset, AcknowledgeType.RELEASE, reason))

@@ -1,0 +1,1 @@
+"""What a log remembers about its producers and their transactions."""

@@ -1,0 +1,160 @@
+"""What a log remembers about one producer, and the format in which snapshots hold it. Pure.
+
+The snapshot has Kafka's format, version 1, so that kafka-dump-log can read it: version, CRC-32C, and only the last
+batch of each producer. The earlier batches follow, under the same CRC, where Kafka's reader does not look; without them
+a retry of an earlier batch would fail after a restart. The highest id that may have been forgotten follows too, in the
+place of a producer id, with -1 as the number of batches. If it is missing, any id may have been forgotten.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import OrderedDict
+from itertools import pairwise
+from typing import Final
+
+from crc32c import crc32c
+
+from ....proto.identifiers import Offset
+from ....proto.value import Value
+from ..errors import CorruptFileError
+
+NO_EPOCH: Final = -1
+SEQUENCE_MASK: Final = 0x7FFFFFFF
+
+_SNAPSHOT_VERSION: Final = 1
+_PREFIX: Final = struct.Struct(">hI")
+_COUNT: Final = struct.Struct(">i")
+_ENTRY: Final = struct.Struct(">qhiqiqiq")
+_EARLIER: Final = struct.Struct(">qb")
+_BATCH: Final = struct.Struct(">iqiq")
+_FORGOTTEN: Final = -1  # in place of a number of batches; an earlier version of this code skips it
+
+
+class ProducedBatch(Value):
+    """A batch that was appended."""
+
+    def __init__(
+        self, first_sequence: int, last_sequence: int, first_offset: int, last_offset: int, timestamp_ms: int
+    ) -> None:
+        self.first_sequence: Final = first_sequence
+        self.last_sequence: Final = last_sequence
+        self.first_offset: Final = first_offset
+        self.last_offset: Final = last_offset
+        self.timestamp_ms: Final = timestamp_ms
+
+
+class ProducerEntry:
+    """The state of one producer id in one partition."""
+
+    __slots__ = (
+        "batches",
+        "coordinator_epoch",
+        "decision",
+        "epoch",
+        "idle_since_ms",
+        "last_timestamp_ms",
+        "seen",
+        "transaction_start",
+    )
+
+    def __init__(self) -> None:
+        self.epoch = NO_EPOCH
+        self.coordinator_epoch = -1  # of the last marker
+        # The highest `TransactionMarker.decision` of this coordinator epoch, if this broker has led then. Not stored.
+        self.decision = 0
+        self.last_timestamp_ms = -1
+        self.batches: list[ProducedBatch] = []  # the last five of this epoch; a deque needs 700 bytes more
+        self.transaction_start: Offset | None = None  # None: no transaction is open
+        # Idle time begins with the first check that finds nothing new, and is measured by the monotonic clock. Neither
+        # old record timestamps nor a jump of the wall clock may make a partition forget a live producer (rules 17, 28).
+        self.seen = True
+        self.idle_since_ms = 0
+
+
+Producers = OrderedDict[int, ProducerEntry]
+"""By producer id, in the order of their latest batches."""
+
+
+def encode_snapshot(producers: Producers, forgotten_up_to: int) -> bytes:
+    """Returns the content of a snapshot file."""
+    parts = [_COUNT.pack(len(producers))]
+    earlier = []
+    for producer_id, entry in producers.items():
+        batches = entry.batches
+        last = batches[-1] if batches else ProducedBatch(-1, -1, -1, -1, -1)
+        parts.append(
+            _ENTRY.pack(
+                producer_id,
+                entry.epoch,
+                last.last_sequence,
+                last.last_offset,
+                last.last_offset - last.first_offset,
+                entry.last_timestamp_ms,
+                entry.coordinator_epoch,
+                -1 if entry.transaction_start is None else entry.transaction_start,
+            )
+        )
+        if len(batches) > 1:
+            earlier.append(_EARLIER.pack(producer_id, len(batches) - 1))
+            earlier.extend(
+                _BATCH.pack(b.last_sequence, b.last_offset, b.last_offset - b.first_offset, b.timestamp_ms)
+                for b in batches[:-1]
+            )
+    earlier.append(_EARLIER.pack(forgotten_up_to, _FORGOTTEN))
+    body = b"".join(parts + earlier)
+    return _PREFIX.pack(_SNAPSHOT_VERSION, crc32c(body)) + body
+
+
+def decode_snapshot(data: bytes) -> tuple[Producers, int | None]:
+    """Returns the producers, and the highest id that may have been forgotten; None if that is unknown.
+
+    :raises CorruptFileError: the snapshot is torn, damaged or of another version.
+    """
+    try:
+        version, crc = _PREFIX.unpack_from(data)
+        if version != _SNAPSHOT_VERSION:
+            raise CorruptFileError(f"producer snapshot of version {version}; only {_SNAPSHOT_VERSION} is known")
+        if crc32c(data[_PREFIX.size :]) != crc:
+            raise CorruptFileError("producer snapshot with a wrong CRC")
+        return _decode_body(data, _PREFIX.size)
+    except struct.error as error:
+        raise CorruptFileError(f"producer snapshot ends early: {error}") from error
+
+
+def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None]:
+    producers: Producers = OrderedDict()
+    last_batches = {}
+    forgotten_up_to = None
+    (count,) = _COUNT.unpack_from(data, position)
+    position += _COUNT.size
+    for _ in range(count):
+        producer_id, epoch, sequence, offset, delta, timestamp, coordinator, start = _ENTRY.unpack_from(data, position)
+        position += _ENTRY.size
+        entry = producers[producer_id] = ProducerEntry()
+        entry.epoch, entry.last_timestamp_ms, entry.coordinator_epoch = epoch, timestamp, coordinator
+        entry.transaction_start = None if start < 0 else Offset(start)
+        if offset >= 0:
+            last_batches[producer_id] = _batch(sequence, offset, delta, timestamp)
+    while position < len(data):
+        producer_id, count = _EARLIER.unpack_from(data, position)
+        position += _EARLIER.size
+        if count == _FORGOTTEN:
+            forgotten_up_to = producer_id
+        for _ in range(count):
+            batch = _batch(*_BATCH.unpack_from(data, position))
+            position += _BATCH.size
+            if producer_id in last_batches:
+                producers[producer_id].batches.append(batch)
+    for producer_id, batch in last_batches.items():
+        producers[producer_id].batches.append(batch)
+    # Kafka writes them in no order, and an earlier version of this code in that of their first batches.
+    if any(batch.last_offset > following.last_offset for batch, following in pairwise(last_batches.values())):
+        for producer_id, _ in sorted(last_batches.items(), key=lambda item: item[1].last_offset):
+            producers.move_to_end(producer_id)
+    return producers, forgotten_up_to
+
+
+def _batch(last_sequence: int, last_offset: int, offset_delta: int, timestamp_ms: int) -> ProducedBatch:
+    first_sequence = (last_sequence - offset_delta) & SEQUENCE_MASK
+    return ProducedBatch(first_sequence, last_sequence, last_offset - offset_delta, last_offset, timestamp_ms)

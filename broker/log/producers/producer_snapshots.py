@@ -1,0 +1,286 @@
+"""The `.snapshot` files of a log: the producer state at an offset, which is the name of the file.
+
+The log writes one at the start of each segment, and one at its end on a clean stop. To get the state at any offset,
+take the latest snapshot at or before it, and apply the headers of the batches in between.
+
+When a broker fails, hundreds of logs are truncated at once. To keep the reading short then, the active segment has
+extra snapshots until it is rolled: many near its end, where most truncations fall, and fewer further away.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right, insort
+from collections.abc import Callable, Container, Iterator
+from typing import Final
+
+from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
+from ....proto.identifiers import Offset
+from ....proto.records.batch import RecordBatchHeader
+from ....proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
+from ..checked_file import read_small_file
+from ..errors import CorruptFileError
+from ..offset_gaps import lacks_records
+from ..segments.segment import DELETED_SUFFIX, Segment, file_name
+from ..segments.segment_list import SegmentList
+from ..segments.segment_scan import DamagedRange, SegmentScan, WholeBatch
+from .open_transactions import AbortMarker
+from .producer_state import ProducerStates
+
+logger = logging.getLogger(__name__)
+
+SNAPSHOT_SUFFIX: Final = ".snapshot"
+_DISTANCE_BYTES: Final = 8 << 20
+"""From one snapshot to the next in the active segment."""
+_DISTANCE_BATCHES: Final = 5_000
+"""Or so many batches, however small: to read a header takes microseconds."""
+_WEIGHT: Final = 500
+"""It is so many times a snapshot's size at least: with thousands of producers, one takes milliseconds."""
+_WITHIN_MAX: Final = 16
+"""A roll has to rename them all while an append waits."""
+
+
+class ProducerSnapshots:
+    """The files, by offset."""
+
+    def __init__(
+        self, file_system: FileSystem, folder: str, offsets: list[int], on_rebuilt: Callable[[object], None]
+    ) -> None:
+        self._file_system = file_system
+        self._on_rebuilt = on_rebuilt
+        self._folder = folder
+        self._offsets = sorted(offsets)
+        self._unsynced: set[int] = set()
+        self._deleted_files: list[str] = []
+        self.on_damage: Callable[[DamagedRange, int], None] = lambda *_: None
+        """Takes a range that `state_at` has to skip, and the offset where the replay has begun."""
+        self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
+        self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
+
+    def relocate(self, directory: str) -> None:
+        """Goes on with a copy of the log's folder."""
+        self._folder = directory
+
+    def is_synced_at(self, offset: int) -> bool:
+        """True if the latest snapshot is at `offset`, and on disk."""
+        return self._offsets[-1:] == [offset] and offset not in self._unsynced
+
+    def latest_up_to(self, offset: int) -> int:
+        """Returns the offset of the latest snapshot at or before `offset`; 0 if there is none."""
+        index = bisect_right(self._offsets, offset)
+        return self._offsets[index - 1] if index else 0
+
+    def path(self, offset: int) -> str:
+        """Returns the path of the snapshot at `offset`."""
+        return f"{self._folder}/{file_name(offset, SNAPSHOT_SUFFIX)}"
+
+    def write(self, states: ProducerStates, *, sync: bool) -> None:
+        """Writes a snapshot at `states.end_offset`, where a segment begins or the log is closed.
+
+        :raises OSError: the disk failed.
+        """
+        offset, data = states.end_offset, states.encode()
+        self.due_in = max(_DISTANCE_BYTES, _WEIGHT * len(data))
+        path = self.path(offset)
+        self._unsynced.add(offset)
+        descriptor = self._file_system.open(path, create=True)
+        if offset not in self._offsets:  # even if a later step fails: a truncation must find the file
+            insort(self._offsets, offset)
+        try:
+            write_all(self._file_system, descriptor, data, 0)
+            # Not to 0 before the write: ext4 would then send the file to the disk when it is closed.
+            self._file_system.truncate(descriptor, len(data))
+            if sync:
+                self._file_system.sync(descriptor)
+                self._unsynced.discard(offset)
+        finally:
+            self._file_system.close(descriptor)
+
+    def write_last(self, states: ProducerStates, end_offset: int) -> None:
+        """Spares the next start from reading batches. If the disk is full, the file may be torn, which is detected.
+
+        :raises OSError: the disk failed otherwise.
+        """
+        if self.is_synced_at(end_offset):
+            return
+        try:
+            self.write(states, sync=True)
+        except OSError as error:
+            if not is_out_of_space(error):
+                raise
+            logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(end_offset), error)
+
+    def write_within(self, states: ProducerStates, base_offset: int) -> None:
+        """Writes an extra snapshot within the segment that begins at `base_offset`. If there are many, another one is
+        removed. A failure only means that a later truncation has to read more.
+        """
+        try:
+            self.write(states, sync=False)
+            first = bisect_right(self._offsets, base_offset)
+            if len(self._offsets) - first > _WITHIN_MAX:
+                self._discard(self._offsets.pop(first + _most_spare([base_offset, *self._offsets[first:]])))
+        except OSError as error:
+            logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(states.end_offset), error)
+
+    def load_latest(self, start_offset: int, end_offset: int) -> ProducerStates:
+        """Returns the latest valid snapshot up to `end_offset`, or an empty state at `start_offset`.
+
+        Removes snapshots that are past `end_offset` or cannot be read: they describe a log that no longer exists.
+        """
+        while self._offsets:
+            offset = self._offsets[-1]
+            if offset < start_offset:
+                break
+            if offset > end_offset:
+                self.remove_between(offset, offset + 1)
+            elif (states := self._read(offset)) is not None:
+                return states
+        return ProducerStates(Offset(start_offset))
+
+    def read_latest(self, start_offset: int, end_offset: int) -> ProducerStates:
+        """Like `load_latest`, but keeps the snapshots past `end_offset`."""
+        earlier = map(self._read, [each for each in reversed(self._offsets) if start_offset <= each <= end_offset])
+        return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
+
+    def verify(self, offset: int) -> None:
+        """Removes the snapshot at `offset`, if there is one and it is damaged. :raises OSError: the disk failed."""
+        if offset in self._offsets:
+            self._read(offset)
+
+    def _read(self, offset: int) -> ProducerStates | None:
+        """Removes a damaged snapshot. The state at its offset then comes from an earlier one and the batches."""
+        path = self.path(offset)
+        try:
+            return ProducerStates.decode(read_small_file(self._file_system, path), Offset(offset))
+        except (CorruptFileError, FileNotFoundError) as error:
+            logger.warning("producer_snapshot_corrupt path=%s error=%s", path, error)
+            self._on_rebuilt(f"{path} is damaged or missing")
+            self.remove_between(offset, offset + 1)
+            return None
+
+    def state_at(
+        self,
+        segments: SegmentList,
+        end_offset: Offset,
+        trusted: Offset,
+        on_abort: Callable[[int, AbortMarker], None],
+        checked: Container[int] = (),
+    ) -> ProducerStates:
+        """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the headers after
+        it. Calls `on_abort` with each aborted transaction that ended there, and the base offset of its segment.
+
+        The batches are checked, except in the segments whose base offsets are in `checked`.
+        """
+        first = segments.base_offset
+        states = self.load_latest(first, min(max(trusted, first), end_offset))
+        begin = expected = states.end_offset
+        self.due_in = _DISTANCE_BYTES
+        if begin == end_offset:
+            return states
+        for segment in segments.from_offset(begin):
+            start = segment.position_before(expected)
+            end = end_offset if segment is segments.active else segments.end_of(segment)
+            # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
+            self.due_in = _DISTANCE_BYTES if expected == begin else 0
+            is_checked = segment.base_offset in checked
+            for position, header in segment.headers(start) if is_checked else self._whole(segment, start, begin, end):
+                if header.base_offset < states.end_offset:
+                    continue
+                if self.due_in <= 0 and segment is segments.active:
+                    states.end_offset = expected
+                    self.write_within(states, segment.base_offset)
+                self.due_in -= header.size_bytes + self.batch_weight
+                if header.base_offset != expected or lacks_records(header):
+                    states.batch_missing()  # compaction removed it after its producer was forgotten
+                if (
+                    header.producer_id >= 0
+                    and (aborted := replay_batch(states, segment.pread, position, header)) is not None
+                ):
+                    on_abort(segment.base_offset, aborted)
+                expected = header.next_offset
+        if expected != end_offset:
+            states.batch_missing()
+        states.end_offset = end_offset
+        return states
+
+    def _whole(self, segment: Segment, position: int, begin: int, end_offset: int) -> Iterator[WholeBatch]:
+        for item in _scan(segment, end_offset).run(position):
+            if not isinstance(item, DamagedRange):
+                yield item
+            elif item.end_offset > begin:
+                self.on_damage(item, begin)
+
+    def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
+        """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches
+        and those since the latest snapshot before it. Damaged batches are skipped; the caller must look for them.
+        """
+        first = segments.base_offset
+        states = self.read_latest(first, base_offset)
+        for segment in segments.from_offset(states.end_offset):
+            if segment.base_offset > base_offset:
+                break
+            scan = _scan(segment, None)
+            for position, header in (each for each in scan.run() if isinstance(each, WholeBatch)):
+                if header.producer_id >= 0 and header.base_offset >= states.end_offset:
+                    aborted = replay_batch(states, scan.read, position, header)
+                    if aborted is not None and segment.base_offset == base_offset:
+                        yield aborted
+
+    def remove_all(self) -> None:
+        """Removes every snapshot."""
+        while self._offsets:
+            remove_if_present(self._file_system, self.path(self._offsets.pop()))
+        self.due_in = _DISTANCE_BYTES
+
+    def keep_only(self, base_offsets: set[int]) -> None:
+        """Removes those within segments, of which these are the begins, but for the last segment."""
+        last = max(base_offsets)
+        for offset in self._offsets[:-1]:
+            if offset < last and offset not in base_offsets:
+                self._offsets.remove(offset)
+                self._discard(offset)
+        self._unsynced.intersection_update(self._offsets)
+
+    def _discard(self, offset: int) -> None:
+        """Only renames the file, because an append waits. Removing it can take seconds while the disk is busy."""
+        path = self.path(offset)
+        try:
+            self._file_system.replace(path, path + DELETED_SUFFIX)
+        except OSError:  # it is gone, or a full disk has no space for a longer name
+            remove_if_present(self._file_system, path)
+        else:
+            self._deleted_files.append(path + DELETED_SUFFIX)
+
+    def take_deleted_files(self) -> list[str]:
+        """Returns the files that were renamed since the last call, to be removed off the event loop."""
+        taken, self._deleted_files = self._deleted_files, []
+        return taken
+
+    def remove_between(self, begin: int, end: int) -> None:
+        """Removes those from `begin` up to `end`."""
+        for offset in [offset for offset in self._offsets if begin <= offset < end]:
+            self._offsets.remove(offset)
+            remove_if_present(self._file_system, self.path(offset))
+
+
+def _scan(segment: Segment, end_offset: int | None) -> SegmentScan:
+    return SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True)
+
+
+def replay_batch(
+    states: ProducerStates, pread: Callable[[int, int], bytes], position: int, header: RecordBatchHeader
+) -> AbortMarker | None:
+    """Records a producer's batch that is in the log. Returns the aborted transaction that it ends."""
+    if not header.is_control:
+        states.record(header, header.base_offset, header.max_timestamp)
+        return None
+    batch = pread(position, header.size_bytes) if header.size_bytes <= MARKER_BYTES_MAX else b""
+    return states.record_marker(header, header.base_offset, read_marker(batch, header))
+
+
+def _most_spare(offsets: list[int]) -> int:
+    """Which of the snapshots between the first of these offsets and the last is to go: the one whose neighbours are
+    closest to each other, measured by how far away the end is. So a cut reads about as much as it takes away.
+    """
+    end = offsets[-1]
+    return max(range(len(offsets) - 2), key=lambda index: (end - offsets[index + 2]) / (end - offsets[index]))

@@ -1,0 +1,341 @@
+"""What a partition remembers about its producers (KIP-98): their last five batches and open transactions. Pure.
+
+Rule 17: (producer id, epoch, sequence) is appended at most once. A leader calls `check` before it appends; leader and
+follower call `record` afterwards. The rules are those of Kafka's ProducerAppendInfo, except for the fifth:
+
+    the batch equals one of the last five            a duplicate: it gets its first offset back
+    older producer epoch                             InvalidProducerEpochError (a newer instance took over)
+    newer producer epoch                             must begin at sequence 0
+    same epoch                                       must be the last sequence + 1; 2**31 - 1 is followed by 0
+    unknown, never wrote here; not the first leader  must begin at sequence 0
+    unknown otherwise (expired, or its data deleted) any sequence
+
+Kafka accepts any sequence from an unknown producer. But some producers (librdkafka's) go on sending to a new leader
+while batches to the old one are still unanswered, and take an ack as the ack of everything they sent before. If those
+batches were lost with the old leader, acking the next one would ack records that exist nowhere. So a log remembers the
+highest producer id that it may have forgotten: an unknown id above that one never wrote to the log. The first leader of
+a partition has no predecessor that could have lost batches. It accepts any sequence, as Kafka does, because a topic may
+be deleted and created again while its producers run. In version 2 of the transaction protocol each transaction has its
+own epoch and begins at sequence 0, so there an unknown producer must begin at 0 under every leader.
+
+A transaction ends with a marker, for which a leader calls `check_marker` (KIP-890, KIP-1228):
+
+    lower producer epoch than in the log      InvalidProducerEpochError
+    lower coordinator epoch than in the log   TransactionCoordinatorFencedError
+    a decision that was marked already        a repeated marker, which is not appended again
+    version 1, same producer epoch            appended: all transactions of one epoch end like this
+    version 2, same producer epoch            no transaction is open: a repeated marker, which is not appended again
+                                              one is open: InvalidProducerEpochError, the marker is of an earlier one
+    higher producer epoch                     appended; from now on, batches of the earlier epochs are refused
+
+In version 1, only the number of the decision tells a marker that comes late from that of the next transaction. The log
+on disk lacks it, so a leader knows the decisions that it has marked itself. A marker that was meant for the leader
+before is refused because of its leader epoch.
+
+A client that opens a new producer for every request leaves a million ids a day, and writing them all to a snapshot
+takes seconds. So there is a maximum, which Kafka lacks. Above it, the log forgets the producer that has not written for
+the longest time. That goes by the order of the batches and not by a clock, so that every replica forgets the same ones.
+A producer with an open transaction is never forgotten.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterator
+from typing import Final
+
+from ....proto.errors import (
+    InvalidProducerEpochError,
+    InvalidRecordError,
+    InvalidTxnStateError,
+    OutOfOrderSequenceNumberError,
+    TransactionCoordinatorFencedError,
+)
+from ....proto.identifiers import Offset, ProducerEpoch, ProducerId
+from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader
+from ....proto.records.transaction_marker import TransactionMarker
+from .open_transactions import AbortMarker, OpenTransactions
+from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, decode_snapshot, encode_snapshot
+from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for those who show it
+
+BATCHES_RETAINED: Final = 5
+PRODUCERS_MAX: Final = 100_000
+"""Of one partition. So many new ones do not come in the minutes for which a client sends a batch again."""
+NO_PRODUCER: Final = -1
+"""For `forgotten_up_to`: this log knows every producer that ever wrote to it."""
+ANY_PRODUCER: Final = 2**63 - 1
+"""For `forgotten_up_to`: it is not known whom this log has forgotten."""
+_SPARED_MAX: Final = 1_000
+"""Producers with open transactions that the search for one to forget passes over, before it gives up."""
+
+
+class ProducerStates:
+    """All producers of one partition, up to `end_offset` of its log. A new object is for a log that begins there."""
+
+    def __init__(self, end_offset: int = 0) -> None:
+        self._entries: Producers = OrderedDict()
+        self.end_offset = end_offset
+        self.transactions = OpenTransactions()
+        # No producer with a higher id than this was forgotten. Records before the start of the log may be from any
+        # producer.
+        self.forgotten_up_to = NO_PRODUCER if end_offset == 0 else ANY_PRODUCER
+        self._any_sequence: set[int] = set()
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._entries)
+
+    def get(self, producer_id: int) -> ProducerEntry | None:
+        """Returns the state of one producer."""
+        return self._entries.get(producer_id)
+
+    def last_offsets(self) -> frozenset[int]:
+        """Returns the last offsets of the remembered batches. Compaction keeps these batches, if necessary empty."""
+        return frozenset(batch.last_offset for entry in self._entries.values() for batch in entry.batches)
+
+    def marker_epochs(self) -> dict[int, int]:
+        """Returns the epochs of the producers of which only a marker is remembered. Compaction keeps these markers."""
+        return {producer_id: entry.epoch for producer_id, entry in self._entries.items() if not entry.batches}
+
+    def open_transaction(self, producer_id: int) -> ProducerEpoch | None:
+        """Returns the epoch of this producer's open transaction."""
+        entry = self._entries.get(producer_id)
+        return None if entry is None or entry.transaction_start is None else ProducerEpoch(entry.epoch)
+
+    def check(
+        self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int = 1
+    ) -> ProducedBatch | None:
+        """Checks whether the leader may append a client's batch. Returns None if it may. If the batch was appended
+        before, returns it with its offsets. `is_first_leader`: the partition has had no other leader epoch.
+        `transaction_version`: of the protocol that the producer uses, if the batch is transactional.
+
+        :raises OutOfOrderSequenceNumberError: sequences are missing before it, or it is a duplicate older than the
+        last five.
+        :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
+        :raises InvalidRecordError: it has a producer id but no sequence.
+        :raises InvalidTxnStateError: it is not transactional, but a transaction of this producer is open.
+        """
+        first_sequence = header.base_sequence
+        if first_sequence < 0:
+            raise InvalidRecordError(f"producer {header.producer_id} sent a batch without a sequence number")
+        entry = self._entries.get(header.producer_id)
+        if entry is None or entry.epoch == NO_EPOCH:
+            self._check_unknown(header, is_first_leader, transaction_version)
+            return None
+        if header.producer_epoch != entry.epoch:
+            self._check_other_epoch(header, entry)
+            return None
+        batches = entry.batches
+        expected = (batches[-1].last_sequence + 1) & SEQUENCE_MASK if batches else 0
+        if first_sequence == expected:
+            if entry.transaction_start is not None:
+                _check_transactional(header)
+            return None
+        last_sequence = header.last_sequence
+        for batch in batches:
+            if batch.first_sequence == first_sequence and batch.last_sequence == last_sequence:
+                return batch
+        raise OutOfOrderSequenceNumberError(
+            f"producer {header.producer_id} epoch {entry.epoch}: got sequence number {first_sequence}, expected "
+            f"{expected}"
+        )
+
+    def check_own_state(self, header: RecordBatchHeader) -> None:
+        """Like `check`, for a batch that a coordinator writes for a producer. Its sequence number means nothing.
+
+        :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
+        """
+        entry = self._entries.get(header.producer_id)
+        if entry is not None and header.producer_epoch < entry.epoch:
+            raise _old_epoch(header.producer_id, header.producer_epoch, entry)
+
+    def check_marker(self, marker: TransactionMarker, transaction_version: int) -> bool:
+        """Checks whether the leader may append the marker that ends a transaction. Returns True if it must not, because
+        it has done so before.
+
+        :raises InvalidProducerEpochError: the transaction is not the one that the marker was made for.
+        :raises TransactionCoordinatorFencedError: a newer coordinator has written to this log.
+        """
+        entry = self._entries.get(marker.producer_id)
+        if entry is None:
+            return False
+        is_same = transaction_version >= 2 and marker.producer_epoch == entry.epoch
+        if marker.producer_epoch < entry.epoch or (is_same and entry.transaction_start is not None):
+            raise _old_epoch(marker.producer_id, marker.producer_epoch, entry)
+        if marker.coordinator_epoch < entry.coordinator_epoch:
+            raise TransactionCoordinatorFencedError(
+                f"producer {marker.producer_id}: a marker of coordinator epoch {marker.coordinator_epoch}, but epoch "
+                f"{entry.coordinator_epoch} has already started"
+            )
+        is_marked = 0 < marker.decision <= entry.decision and marker.coordinator_epoch == entry.coordinator_epoch
+        return is_same or is_marked
+
+    def marked(self, marker: TransactionMarker) -> None:
+        """Remembers the decision of a marker that the leader has appended."""
+        entry = self._entries.get(marker.producer_id)
+        if entry is not None and marker.decision > 0:
+            entry.decision = marker.decision
+
+    def _check_unknown(self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int) -> None:
+        if header.base_sequence == 0:
+            return
+        # client case: unknown-producer
+        may_be_known = is_first_leader or header.producer_id <= self.forgotten_up_to
+        if transaction_version < 2 and (may_be_known or header.producer_id in self._any_sequence):
+            return
+        raise OutOfOrderSequenceNumberError(
+            f"producer {header.producer_id} epoch {header.producer_epoch}: got sequence number "
+            f"{header.base_sequence}, but this log has no earlier records of the producer"
+        )
+
+    @staticmethod
+    def _check_other_epoch(header: RecordBatchHeader, entry: ProducerEntry) -> None:
+        if header.producer_epoch < entry.epoch:
+            raise _old_epoch(header.producer_id, header.producer_epoch, entry)
+        if header.base_sequence != 0:
+            raise OutOfOrderSequenceNumberError(
+                f"producer {header.producer_id}: the new epoch {header.producer_epoch} must start at sequence number "
+                f"0, not {header.base_sequence}"
+            )
+        if entry.transaction_start is not None:
+            _check_transactional(header)
+
+    def record(self, header: RecordBatchHeader, base_offset: int, timestamp_ms: int) -> None:
+        """Remembers a batch that was appended at `base_offset`. Accepts every batch: the leader has checked it."""
+        entries, producer_id = self._entries, header.producer_id
+        entry = entries.get(producer_id)
+        if entry is None:
+            entry = self._add(producer_id)
+        else:
+            entries.move_to_end(producer_id)
+        if entry.epoch != header.producer_epoch:
+            entry.batches.clear()
+            entry.epoch = header.producer_epoch
+        entry.seen = True
+        entry.last_timestamp_ms = timestamp_ms
+        last_offset = base_offset + header.last_offset_delta
+        batches = entry.batches
+        batches.append(
+            ProducedBatch(header.base_sequence, header.last_sequence, base_offset, last_offset, timestamp_ms)
+        )
+        if len(batches) > BATCHES_RETAINED:
+            del batches[0]
+        if header.attributes & TRANSACTIONAL_FLAG and entry.transaction_start is None:
+            entry.transaction_start = Offset(base_offset)
+            self.transactions.begin(base_offset)
+
+    def record_marker(
+        self, header: RecordBatchHeader, offset: int, marker: TransactionMarker | None
+    ) -> AbortMarker | None:
+        """Like `record`, for a control batch. `marker` is its content; None if compaction has emptied it.
+
+        Returns the entry for the index of aborted transactions, if this is one that has written something.
+        """
+        entry = self._entries.get(header.producer_id) or self._add(header.producer_id)
+        if entry.epoch != header.producer_epoch:
+            entry.batches.clear()
+            entry.epoch = header.producer_epoch
+        entry.seen = True
+        entry.last_timestamp_ms = header.max_timestamp
+        if marker is not None and marker.coordinator_epoch != entry.coordinator_epoch:
+            entry.coordinator_epoch, entry.decision = marker.coordinator_epoch, 0
+        first_offset = entry.transaction_start
+        if first_offset is None:
+            return None
+        entry.transaction_start = None
+        last_stable_offset = self.transactions.end(first_offset, offset)
+        if marker is None or marker.commits:
+            return None
+        return AbortMarker(ProducerId(header.producer_id), first_offset, Offset(offset), last_stable_offset)
+
+    def _add(self, producer_id: int) -> ProducerEntry:
+        excess = len(self._entries) + 1 - PRODUCERS_MAX
+        if excess > 0:
+            self._forget_oldest(min(excess, 2))  # there are more if many had to be spared before
+        entry = self._entries[producer_id] = ProducerEntry()
+        self._any_sequence.discard(producer_id)
+        return entry
+
+    def expire(self, monotonic_ms: int, expiration_ms: int) -> int:
+        """Forgets producers that were idle for `expiration_ms`, and returns how many. Call it every few minutes."""
+        expired = []
+        for producer_id, entry in self._entries.items():
+            if entry.seen:
+                entry.seen = False
+                entry.idle_since_ms = monotonic_ms
+            elif entry.transaction_start is None and monotonic_ms - entry.idle_since_ms >= expiration_ms:
+                expired.append(producer_id)
+        for producer_id in expired:
+            self.forget(producer_id)
+        return len(expired)
+
+    def _forget_oldest(self, count: int) -> None:
+        oldest: list[int] = []
+        spared = 0
+        for producer_id, entry in self._entries.items():
+            if len(oldest) >= count or spared >= _SPARED_MAX:
+                break
+            if entry.transaction_start is None:
+                oldest.append(producer_id)
+            else:
+                spared += 1
+        for producer_id in oldest:
+            self.forget(producer_id)
+
+    def forget(self, producer_id: int) -> None:
+        """Forgets a known producer that has no open transaction."""
+        del self._entries[producer_id]
+        self.forgotten_up_to = max(self.forgotten_up_to, producer_id)
+
+    def clear(self, end_offset: Offset) -> None:
+        """Forgets everything, because the log was emptied and begins again at `end_offset`."""
+        self._entries.clear()
+        self.transactions.clear()
+        self.end_offset = end_offset
+        # A log from offset 0 gets everything again. If compaction removed something, `batch_missing` is called.
+        self.forgotten_up_to = NO_PRODUCER if end_offset == 0 else ANY_PRODUCER
+
+    def take_any_sequence_of(self, producer_id: int) -> None:
+        """Lets this unknown producer begin with any sequence."""
+        self._any_sequence.add(producer_id)
+
+    def batch_missing(self) -> None:
+        """Notes that the log held a batch that was not recorded here, from any producer."""
+        self.forgotten_up_to = ANY_PRODUCER
+
+    def encode(self) -> bytes:
+        """Returns the content of a snapshot file."""
+        return encode_snapshot(self._entries, self.forgotten_up_to)
+
+    @classmethod
+    def decode(cls, data: bytes, end_offset: Offset) -> ProducerStates:
+        """Reads a snapshot taken at `end_offset`. :raises CorruptFileError: see `decode_snapshot`."""
+        states = cls(end_offset)
+        states._entries, forgotten_up_to = decode_snapshot(data)
+        states.forgotten_up_to = ANY_PRODUCER if forgotten_up_to is None else forgotten_up_to
+        starts = [entry.transaction_start for entry in states._entries.values() if entry.transaction_start is not None]
+        for first_offset in sorted(starts):
+            states.transactions.begin(first_offset)
+        states._forget_oldest(len(states._entries) - PRODUCERS_MAX)
+        return states
+
+
+def _check_transactional(header: RecordBatchHeader) -> None:
+    if not header.is_transactional:
+        raise InvalidTxnStateError(
+            f"producer {header.producer_id} epoch {header.producer_epoch}: the batch is not transactional, but a "
+            "transaction of the producer is open"
+        )
+
+
+def _old_epoch(producer_id: int, epoch: int, entry: ProducerEntry) -> InvalidProducerEpochError:
+    return InvalidProducerEpochError(
+        f"producer {producer_id}: got epoch {epoch}, but epoch {entry.epoch} has already started"
+    )
+
+
+def _batch(last_sequence: int, last_offset: int, offset_delta: int, timestamp_ms: int) -> ProducedBatch:
+    first_sequence = (last_sequence - offset_delta) & SEQUENCE_MASK
+    return ProducedBatch(first_sequence, last_sequence, last_offset - offset_delta, last_offset, timestamp_ms)

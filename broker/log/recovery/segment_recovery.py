@@ -1,0 +1,259 @@
+"""Reads the segments that a start cannot take on trust: their indexes, epochs, aborted transactions and damage."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Container, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from ....proto.errors import KafkaError
+from ....proto.identifiers import Offset
+from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch
+from ..epoch_cache import EpochCache
+from ..errors import CorruptFileError
+from ..offset_gaps import OffsetGaps, lacks_records
+from ..producers.open_transactions import AbortMarker
+from ..producers.producer_snapshots import ProducerSnapshots, replay_batch
+from ..producers.producer_state import ProducerStates
+from ..segments.segment import Segment
+from ..segments.segment_scan import DamagedRange, SegmentScan, WholeBatch, is_damage
+from .epoch_recovery import EpochRun
+
+_NEVER: Final = 2**63
+
+
+@dataclass(slots=True)
+class ScannedSegment:
+    """What was found in one segment."""
+
+    end_offset: int  # of its last whole batch
+    record_count: int = 0
+    runs: list[EpochRun] = field(default_factory=list)
+    ranges: list[DamagedRange] = field(default_factory=list)
+    damaged_runs: list[EpochRun] = field(default_factory=list)  # one for each header that is left in the ranges
+    aborts: list[AbortMarker] = field(default_factory=list)
+    aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
+
+
+def restore_gaps(
+    gaps: OffsetGaps, segments: Sequence[Segment], suspects: Container[int], log_end_offset: int | None
+) -> None:
+    """Allows gaps if a segment whose base offset is in `suspects` was compacted. Compaction may then have reached the
+    end of the log. `log_end_offset` is None unless a summary tells it.
+
+    :raises OSError: the disk failed.
+    """
+    bounds = list(zip(segments, [*(each.base_offset for each in segments[1:]), log_end_offset], strict=False))
+    if not any(_was_compacted(segment, end) for segment, end in bounds if segment.base_offset in suspects):
+        return
+    for segment, end_offset in reversed(bounds):
+        whole = (each.header for each in _scan_with_gaps(segment, end_offset) if isinstance(each, WholeBatch))
+        if last := deque(whole, maxlen=1):
+            gaps.allow(last[0].next_offset, last[0].partition_leader_epoch)
+            return
+
+
+def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
+    """True if a batch has lost records, or there is a gap that no damage explains: whole batches, or the segment's
+    bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were given up.
+    """
+    expected, follows_gap = segment.base_offset, False
+    for each in _scan_with_gaps(segment, end_offset):
+        if isinstance(each, DamagedRange):
+            expected, follows_gap = each.end_offset, False
+        elif follows_gap or (each.header.record_count and lacks_records(each.header)):
+            return True
+        else:
+            expected, follows_gap = each.header.next_offset, each.header.base_offset > expected
+    return follows_gap and expected == end_offset
+
+
+def _scan_with_gaps(segment: Segment, end_offset: int | None) -> Iterator[WholeBatch | DamagedRange]:
+    base_offset = segment.base_offset
+    return SegmentScan(segment.pread, segment.size, base_offset=base_offset, end_offset=end_offset, gaps=True).run()
+
+
+class SegmentRecovery:
+    """One per log and start. Segments must be given in their order."""
+
+    def __init__(
+        self,
+        segments: Sequence[Segment],
+        snapshots: ProducerSnapshots,
+        checkpoint: EpochCache | None,
+        *,
+        gaps_end: int | None,
+        log_start_offset: int,
+        unsynced_from: int | None,
+    ) -> None:
+        """No gap reaches past `gaps_end`; None if there are none. A power cut may have hit the batches and snapshots
+        from `unsynced_from` on.
+        """
+        self._segments = segments
+        self._snapshots = snapshots
+        self._checkpoint = checkpoint or EpochCache()
+        self._gaps, self._gaps_end = gaps_end is not None, gaps_end
+        self._log_start_offset = log_start_offset
+        self._unsynced_from = _NEVER if unsynced_from is None else unsynced_from
+        # Only for aborted transactions, so other batches may be left out. None until there is a transaction.
+        self._states: ProducerStates | None = None
+        self._has_missed = False  # damage has kept batches from `_states`
+        self._without_transactions: set[int] = set()
+
+    def scan_of(self, segment: Segment, end_offset: int | None) -> SegmentScan:
+        """Returns a scan of a segment that should end at `end_offset`."""
+        return SegmentScan(
+            segment.pread,
+            segment.size,
+            base_offset=segment.base_offset,
+            end_offset=end_offset,
+            gaps=self._gaps,
+            gaps_end=self._gaps_end if end_offset is None else None,
+        )
+
+    def end_if_plausible(self, segment: Segment) -> int | None:
+        """For a segment that an older version has written without a summary; to read them all would take hours.
+
+        Returns its end offset if its indexes and the epoch checkpoint fit its ends, and the starts of its epochs.
+        """
+        try:
+            segment.check_index_ends()
+            segment.load_largest()
+            end_offset = self._end_of_last_batches(segment)
+            if end_offset is None:
+                return None
+            for _, start_offset in self._checkpoint.between(segment.base_offset, end_offset):
+                for _, header in segment.headers(segment.position_before(start_offset)):
+                    is_within = max(header.base_offset, self._log_start_offset) < start_offset < header.next_offset
+                    if is_within or not self._has_its_epoch(header):
+                        return None
+                    if header.base_offset >= start_offset:
+                        break
+        except (CorruptFileError, KafkaError):
+            return None
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            return None
+        return end_offset
+
+    def _end_of_last_batches(self, segment: Segment) -> int | None:
+        indexed = segment.offset_index.last()
+        end, position = segment.base_offset, 0 if indexed is None else indexed[1]
+        for data, at in segment.scan(position):
+            header = check_batch(data, at)
+            follows = header.base_offset == end or (self._gaps and header.base_offset > end)
+            fits = follows if indexed is None else header.last_offset == indexed[0]
+            if not fits or not self._has_its_epoch(header) or header.newest_timestamp > segment.largest[0]:
+                return None
+            end, position, indexed = header.next_offset, position + header.size_bytes, None
+        return end if position == segment.size else None
+
+    def _has_its_epoch(self, header: RecordBatchHeader) -> bool:
+        epoch = self._checkpoint.epoch_for_offset(header.last_offset)
+        is_hidden = epoch is None and header.last_offset < self._log_start_offset
+        return is_hidden or epoch == header.partition_leader_epoch
+
+    def recover(self, segment: Segment, end_offset: int | None) -> ScannedSegment:
+        """Reads a segment, and rebuilds its indexes in memory. Its file stays as it is."""
+        found, size = ScannedSegment(segment.base_offset), segment.size
+        states: ProducerStates | None = None
+        run, run_limit = EpochRun(-1, 0, 0, 0), -1
+        scan = self.scan_of(segment, end_offset)
+        segment.start_indexes()
+        for each in scan.run():
+            if isinstance(each, DamagedRange):
+                found.ranges.append(each)
+                found.damaged_runs += [
+                    EpochRun(left.partition_leader_epoch, left.base_offset, left.base_offset, left.next_offset)
+                    for left in scan.headers_in(each)
+                ]
+                run_limit = -1
+                segment.index_next_batch()
+                continue
+            position, header = each
+            last_offset = header.last_offset
+            if header.partition_leader_epoch != run.epoch or last_offset >= run_limit:
+                epoch, base_offset = header.partition_leader_epoch, header.base_offset
+                run = EpochRun(epoch, found.end_offset, base_offset, 0, segment.base_offset, position)
+                run_limit = self._next_boundary(base_offset)
+                found.runs.append(run)
+            run.batches += 1
+            found.record_count += header.record_count
+            run.end_offset = found.end_offset = last_offset + 1
+            segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
+            if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
+                states = self._states_before(segment) if states is None else states
+                if (aborted := replay_batch(states, scan.read, position, header)) is not None:
+                    found.aborts.append(aborted)
+        segment.size = size  # `note` moves it
+        self._settle_aborts(segment, found, states, end_offset)
+        return found
+
+    def _next_boundary(self, offset: int) -> int:
+        """The next offset from which the batches are judged in another way."""
+        following = self._checkpoint.span_at(offset)[1]
+        unsynced = self._unsynced_from if self._unsynced_from > offset else _NEVER
+        return min(_NEVER if following is None else following, unsynced)
+
+    def _settle_aborts(
+        self, segment: Segment, found: ScannedSegment, states: ProducerStates | None, end_offset: int | None
+    ) -> None:
+        hidden = [each for each in found.ranges if self._hides_records(each)]
+        if states is not None and self._has_missed:
+            found.aborts_unknown_from = segment.base_offset
+        elif hidden:
+            found.aborts_unknown_from = hidden[0].first_offset
+        if states is not None:
+            states.end_offset = found.end_offset if end_offset is None else end_offset
+            self._has_missed = self._has_missed or bool(hidden)
+        elif not hidden:
+            self._without_transactions.add(segment.base_offset)
+
+    def _hides_records(self, damage: DamagedRange) -> bool:
+        return damage.end_offset > max(damage.first_offset, self._log_start_offset)
+
+    def _states_before(self, segment: Segment) -> ProducerStates:
+        """Returns the open transactions where this segment begins."""
+        first = self._segments[0].base_offset
+        snapshot = self._snapshots.read_latest(first, min(segment.base_offset, self._unsynced_from))
+        states = self._states
+        if states is None or snapshot.end_offset >= states.end_offset:
+            states = self._states = snapshot
+            self._has_missed = False
+        for earlier, following in zip(self._segments, self._segments[1:], strict=False):
+            is_owed = states.end_offset < following.base_offset <= segment.base_offset
+            if is_owed and earlier.base_offset not in self._without_transactions:
+                missed = list(self._replay(states, earlier, following.base_offset))
+                self._has_missed = self._has_missed or bool(missed)
+        return states
+
+    def replay_to_end(self, states: ProducerStates, segments: Sequence[Segment], end_offset: Offset) -> int | None:
+        """Brings the state of a snapshot to the end of a damaged log. Returns the first offset that it had to skip."""
+        ends = [*(segment.base_offset for segment in segments[1:]), end_offset]
+        missed = [
+            offset
+            for segment, end in zip(segments, ends, strict=True)
+            if states.end_offset < end
+            for offset in self._replay(states, segment, end)
+        ]
+        return min(missed, default=None)
+
+    def _replay(self, states: ProducerStates, segment: Segment, end_offset: int) -> Iterator[int]:
+        """Records the batches of a segment that `states` lacks. Yields where damage hides some of them."""
+        begin = expected = states.end_offset
+        scan = self.scan_of(segment, end_offset)
+        for each in scan.run():
+            if not isinstance(each, WholeBatch):
+                if each.end_offset > begin and self._hides_records(each):
+                    yield max(each.first_offset, begin)
+            elif each.header.base_offset >= begin:
+                if each.header.base_offset != expected or lacks_records(each.header):
+                    states.batch_missing()
+                if each.header.producer_id >= 0:
+                    replay_batch(states, scan.read, *each)
+                expected = each.header.next_offset
+        if expected != end_offset:
+            states.batch_missing()
+        states.end_offset = end_offset

@@ -1,0 +1,110 @@
+"""Appends to and reads from any partition of the cluster, wherever its leader is. It checks no rights."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from ...cluster.image import MetadataImage, TopicImage
+from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
+from ...proto.forwarding_pb2 import ForwardedRead, ForwardedRequest
+from ...proto.identifiers import BrokerId, ProducerId, TopicIdPartition
+from ...proto.records.batch import Buffer
+from ...proto.records_pb2 import ReadRequest, ReadResponse
+from ...transport.node_network import TCP, NodeNetwork
+from ..replication.replica_manager import ReplicaManager
+from .appends import Appends
+from .decoding import BatchCache
+from .leader import LeaderRequests
+from .links import Links, ask
+from .routing import ATTEMPT_MS, Retries, Routing
+from .service import ForwardingService
+
+_NEW_TOPIC_MS: Final = 1_000
+
+
+class TooLargeError(Exception):
+    """The next record exceeds the size limit of the read."""
+
+    def __init__(self, size_bytes: int) -> None:
+        super().__init__(f"the record has {size_bytes} bytes")
+        self.size_bytes: Final = size_bytes
+
+
+class Forwarder:
+    """One per broker. `service` must be added to the server for nodes."""
+
+    def __init__(
+        self,
+        broker_id: BrokerId,
+        image: Callable[[], MetadataImage],
+        replicas: ReplicaManager,
+        new_producer_id: Callable[[], Awaitable[ProducerId]],
+        network: NodeNetwork = TCP,
+    ) -> None:
+        self.image: Final = image
+        self.service: Final = ForwardingService()
+        self.links: Final = Links(broker_id, image, self.service, network)
+        self.batches: Final = BatchCache()
+        self._routing = Routing(image, self.links)
+        self._appends = Appends(self._routing, new_producer_id)
+        leader = LeaderRequests(replicas, self.batches)
+        self.service.handlers.update(append=leader.append, read=leader.read, wait=leader.wait)
+
+    async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int) -> int:
+        """Appends one record batch at most once, and returns its first offset when all in-sync replicas have it.
+
+        The producer in the batch's header is replaced. Retriable errors are retried until the time is up.
+
+        :raises RequestTimedOutError: the batch may have been written, or may still be.
+        :raises KafkaError: any other one: it was not written.
+        """
+        return await self._appends.append(partition, batch, timeout_ms)
+
+    async def find_topic(self, name: str) -> TopicImage:
+        """Waits briefly for a topic that another broker has just created.
+
+        :raises UnknownTopicOrPartitionError: there is none.
+        """
+        retries = Retries(_NEW_TOPIC_MS)
+        while (topic := self.image().topics.get(name)) is None:
+            await retries.pause_or_raise(UnknownTopicOrPartitionError(f"there is no topic {name}"))
+        return topic
+
+    async def read(
+        self, request: ReadRequest, max_bytes: int, timeout_ms: int, record_bytes_max: int = 0
+    ) -> ReadResponse:
+        """The records that are there now, and at least one if there is any. `max_records` must be set.
+
+        :raises TooLargeError: the first record has more than `record_bytes_max`, unless that is 0.
+        :raises KafkaError: the partition does not exist, the offset is out of range or its batch cannot be decoded, or
+            no leader has responded in time.
+        """
+        retries = Retries(timeout_ms)
+        forwarded = ForwardedRequest(
+            read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max)
+        )
+        while True:
+            self._routing.topic_with(request.topic, request.partition)
+            try:
+                link = self._routing.to_leader(request.topic, request.partition)
+                response = await ask(link, forwarded, ATTEMPT_MS)
+                if response.too_large_bytes:
+                    raise TooLargeError(response.too_large_bytes)
+                return response.read
+            except KafkaError as error:
+                await retries.pause_or_raise(error)
+
+    async def wait_for_records(self, request: ReadRequest, max_wait_ms: int) -> None:
+        """Returns when it is time to `read` again, which may be before `max_wait_ms` are over. Raises nothing."""
+        forwarded = ForwardedRequest(wait=ForwardedRead(request=request))
+        wait_ms = forwarded.wait.request.max_wait_ms = min(max_wait_ms, ATTEMPT_MS)
+        try:
+            await ask(self._routing.to_leader(request.topic, request.partition), forwarded, wait_ms + ATTEMPT_MS // 5)
+        except KafkaError:
+            pass  # `read` reports it if it lasts
+
+    async def close(self) -> None:
+        """Ends the streams from and to other brokers."""
+        self.service.close()
+        await self.links.close()

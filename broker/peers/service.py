@@ -1,0 +1,94 @@
+"""Service Forwarding of proto/forwarding.proto: gives each request to the handler of its kind."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, Protocol
+
+from ...proto import forwarding_pb2_grpc
+from ...proto.errors import KafkaError, UnknownServerError, UnsupportedVersionError
+from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
+from ...transport.cancellation import end_tasks
+from ...transport.ended_calls import Context
+from .frames import FrameWriter, read_messages
+
+logger = logging.getLogger(__name__)
+
+
+class Closeable(Protocol):
+    def close(self) -> None: ...
+
+
+Held = dict[str, Closeable]
+"""State that handlers keep for one calling broker, by name. It is closed when the stream of that broker ends."""
+Handler = Callable[[ForwardedRequest, Held], Awaitable[ForwardedResponse]]
+"""It raises KafkaError for a request that fails."""
+
+
+class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
+    """One instance serves all brokers, including its own."""
+
+    def __init__(self) -> None:
+        self.handlers: Final[dict[str, Handler]] = {}  # by the name of the request's content
+        self._closing = asyncio.Event()
+
+    def close(self) -> None:
+        """Ends all streams, also those that are opened later: gRPC would wait for them before it stops."""
+        self._closing.set()
+
+    async def respond(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        """Raises nothing: a failure is in the response."""
+        content = request.WhichOneof("content") or ""
+        try:
+            if content not in self.handlers:
+                raise UnsupportedVersionError("a broker of the cluster does not know this request; upgrade it")
+            return await self.handlers[content](request, held)
+        except KafkaError as error:
+            return ForwardedResponse(error_code=error.error_code, error_message=str(error))
+        except Exception:  # outermost: the other broker would wait in vain
+            logger.exception("forwarded_request_failed content=%s", content)
+            return ForwardedResponse(error_code=UnknownServerError.error_code)
+
+    async def Forward(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
+        self, request_iterator: object, context: Context
+    ) -> None:
+        writer = FrameWriter()
+        held: Held = {}
+        in_flight: dict[int, asyncio.Task[None]] = {}
+        ends = (
+            asyncio.create_task(self._read(context, writer, held, in_flight)),
+            asyncio.create_task(writer.run(context)),
+            asyncio.create_task(self._closing.wait()),
+        )
+        try:
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            try:
+                await end_tasks(*ends, *in_flight.values())
+            finally:
+                for each in held.values():
+                    each.close()
+
+    async def _read(
+        self, context: Context, writer: FrameWriter, held: Held, in_flight: dict[int, asyncio.Task[None]]
+    ) -> None:
+        unnumbered = 0
+        async for message in read_messages(context):
+            request = ForwardedRequest.FromString(message)
+            if request.cancel:
+                if request.cancel in in_flight:
+                    in_flight[request.cancel].cancel()
+                continue
+            unnumbered -= 1
+            key = request.number or unnumbered
+            task = in_flight[key] = asyncio.create_task(self._reply(request, writer, held))
+            task.add_done_callback(partial(in_flight.pop, key))
+
+    async def _reply(self, request: ForwardedRequest, writer: FrameWriter, held: Held) -> None:
+        response = await self.respond(request, held)
+        if request.number:
+            response.number = request.number
+            writer.send(response)

@@ -1,0 +1,125 @@
+"""The `klamm` command: its entry point, and the list of its commands.
+
+The exit code is 0 for success, 1 for a failure, and 2 for wrong usage. The module of a command is imported only when
+the command is called, so that `klamm --help` is quick.
+"""
+
+from __future__ import annotations
+
+import io
+import sys
+from typing import Annotated, Any, Final
+
+import typer
+
+from ..deploy.machine.errors import DeployError
+from ..proto.build_info import VERSION_LINE
+from .commands import CommandLineError, Commands, LazyCommand
+from .signals import ended_like_ctrl_c
+from .terminal.output import describe_os_error, say
+
+COMMANDS: Final = (
+    LazyCommand("up", "up:up", "Start a cluster in the background."),
+    LazyCommand("down", "up:down", "Stop the cluster."),
+    LazyCommand("status", "status:status", "Show the state of controllers, brokers and topics."),
+    LazyCommand("verify", "verify:verify", "Check all records, and compare the replicas."),
+    LazyCommand("doctor", "doctor:doctor", "Show the mistakes of clients that the brokers have noticed."),
+    LazyCommand("console", "console:console", "Show the cluster live in a browser."),
+    LazyCommand("registry", "registry:registry", "Run a schema registry in the foreground."),
+    LazyCommand("clean", "up:clean", "Delete the cluster in this folder with all its data."),
+    LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),
+    LazyCommand("consume", "consume:consume", "Print the records of topics as they arrive."),
+    LazyCommand("brokers", "brokers:list_brokers", "List the brokers of the cluster."),
+    LazyCommand("clients", "clients:clients", "List the clients that are connected to the brokers."),
+    LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),
+    LazyCommand("backup", "archive:backup", "Copy the content of a cluster into a directory."),
+    LazyCommand("restore", "archive:restore", "Bring the content of a backup into a cluster."),
+    LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
+    LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
+    LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
+    LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
+    LazyCommand("profile", "profiles:commands", "Name the clusters that you work with, and log in to them."),
+    LazyCommand("topics", "topics:commands", "Create, list, describe, alter, trim and delete topics."),
+    LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
+    LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
+    LazyCommand("queues", "queues:commands", "Manage queues (share groups) and their dead letters."),
+    LazyCommand("schemas", "schemas:commands", "Register, check, export and import schemas."),
+    LazyCommand("transactions", "transactions:commands", "Find and end open transactions."),
+    LazyCommand("set-aside", "set_aside:commands", "List, export and drop records that brokers have set aside."),
+    LazyCommand("acls", "acls:commands", "Manage ACLs, which say who may do what."),
+    LazyCommand("users", "users:commands", "Manage the users that can log in with a password."),
+    LazyCommand("quotas", "quotas:commands", "Limit how much users and clients may write and read."),
+    LazyCommand("configs", "configs:commands", "Change settings of brokers and groups, and log levels."),
+    LazyCommand("features", "features:commands", "Show and change the version of the metadata."),
+    LazyCommand("broker", "brokers:commands", "Kill, pause, start or replace a broker."),
+    LazyCommand("controller", "controllers:commands", "Kill, pause, start, add or remove a controller."),
+    LazyCommand("fault", "fault:commands", "Aim faults at requests in a test cluster."),
+    LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
+    LazyCommand("node", "node:commands", "Format and run a node on a server, and print sample files."),
+    LazyCommand("certs", "certs:commands", "Create certificates for nodes and clients."),
+    LazyCommand("demo", "demo.command:commands", "Run a demo, which starts its own cluster."),
+)
+"""In the order of `klamm --help`: commands first, and then groups of commands."""
+
+
+class _TopLevelCommands(Commands):
+    def __init__(self, **arguments: Any) -> None:
+        super().__init__(**arguments)
+        for command in COMMANDS:
+            self.add_command(command)
+
+
+app = typer.Typer(
+    name="klamm",
+    cls=_TopLevelCommands,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    no_args_is_help=True,
+    rich_markup_mode=None,
+    pretty_exceptions_enable=False,
+)
+
+
+def main() -> None:
+    """The entry point of the klamm command."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
+    try:
+        with ended_like_ctrl_c():
+            sys.exit(app(prog_name="klamm", obj=_chosen_servers, standalone_mode=False))
+    except CommandLineError as error:
+        shown = io.StringIO()
+        error.show(shown)
+        say(shown.getvalue().rstrip("\n"), sys.stderr)
+        sys.exit(error.exit_code)
+    except typer.Abort:
+        sys.exit(1)
+    except DeployError as error:
+        say(f"klamm: {error}", sys.stderr)
+        sys.exit(1)
+    except OSError as error:
+        say(f"klamm: {describe_os_error(error)}", sys.stderr)
+        sys.exit(1)
+
+
+def _print_version(wanted: bool) -> None:
+    if wanted:
+        print(VERSION_LINE)
+        raise typer.Exit
+
+
+@app.callback()
+def klamm(
+    version: Annotated[
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version and the build.")
+    ] = False,
+) -> None:
+    """Start and manage a Klamm cluster on this machine, and administer, read and write any cluster."""
+
+
+def _chosen_servers(servers: str | None, profile: str | None) -> str | None:
+    if servers is not None and profile is None:
+        return servers
+    from .chosen_cluster import chosen_servers  # here, because it imports all that manages local processes
+
+    return chosen_servers(servers, profile)

@@ -1,0 +1,177 @@
+"""`klamm backup` and `klamm restore`."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from ..client.operations.wording import count_of
+from .completion import complete_topic
+from .terminal.output import BootstrapServers, client_errors, fail, reachable_servers, say
+
+Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]
+Topics = Annotated[
+    list[str] | None,
+    typer.Option("--topic", "-t", autocompletion=complete_topic, help="Only this topic. Can be repeated."),
+]
+WithoutSchemas = Annotated[
+    bool, typer.Option("--without-schemas", help="Leave out the schema registry's topic, which --topic includes too.")
+]
+
+
+def backup(
+    directory: Directory,
+    topics: Topics = None,
+    with_credentials: Annotated[
+        bool,
+        typer.Option(
+            "--with-credentials",
+            help="Also save the salted hashes of passwords, so that users can log in after a restore. Only super users "
+            "may do this. Keep the directory as safe as the passwords.",
+        ),
+    ] = False,
+    without_schemas: WithoutSchemas = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Copy the content of a cluster into a directory.
+
+    That is topics, schemas, offsets, settings, ACLs and quotas. The next backup
+    into the same directory adds only new records.
+    """
+    import asyncio
+
+    from ..client.operations.archive.archive import CREDENTIALS
+    from ..client.operations.archive.backup import back_up
+
+    with client_errors():
+        settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
+        copied = asyncio.run(back_up(directory, topics or (), print, with_credentials=with_credentials, **settings))
+    say(f"Copied {count_of(copied.records, 'record')} of {count_of(copied.topics, 'topic')} to {directory}.")
+    if copied.may_lack_topics:
+        say("The cluster has ACLs. Unless this is a super user, the backup lacks what the user may not describe.")
+    for topic, earlier in copied.renamed.items():
+        say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
+    if with_credentials and not copied.passwords:
+        say("No user has a password.")
+    elif with_credentials:
+        say(f"{directory / CREDENTIALS} has the passwords of {count_of(copied.passwords, 'user')}, as salted hashes.")
+    elif (directory / CREDENTIALS).exists():
+        say(
+            f"{directory / CREDENTIALS} is from an earlier backup, and stays as it is. It lacks passwords that were "
+            "changed since then. To renew it, use --with-credentials."
+        )
+    if copied.missed:
+        say(
+            f"{copied.missed} offsets were deleted before this backup could copy them. Make backups more often than "
+            "retention deletes."
+        )
+    if copied.may_lack_deletions:
+        say(
+            f"The last backup of {', '.join(copied.may_lack_deletions)} is longer ago than delete.retention.ms, so a "
+            "restore may bring back keys that were deleted. A backup into a new directory has none of them."
+        )
+    if copied.manifest_damage:
+        say(copied.manifest_damage)
+    if copied.mended:
+        say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.mended)))
+    failures = {
+        "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
+        "these could not be copied now, but all others were:": copied.skipped,
+    }
+    if copied.lost or copied.skipped:
+        fail("\n".join("\n  ".join((heading, *lines)) for heading, lines in failures.items() if lines))
+
+
+def restore(
+    directory: Directory,
+    topics: Topics = None,
+    keep_records: Annotated[
+        bool, typer.Option("--keep-records", help="Give the topics no retention, so that old records stay.")
+    ] = False,
+    with_rights: Annotated[
+        bool,
+        typer.Option(
+            "--with-rights",
+            help="Bring back ACLs, passwords and quotas into a cluster that is in use, also those that were taken away "
+            "since the backup.",
+        ),
+    ] = False,
+    without_schemas: WithoutSchemas = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Bring the content of a backup into a cluster.
+
+    A topic must not exist there, or only have records of this backup. If a restore was interrupted, run it again.
+    """
+    import asyncio
+
+    from ..client.operations.archive.restore import restore as bring_back
+
+    with client_errors():
+        settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
+        restored = asyncio.run(
+            bring_back(directory, topics or (), print, keep_records=keep_records, with_rights=with_rights, **settings)
+        )
+    say(
+        f"Restored {count_of(restored.records, 'record')} in {count_of(restored.topics, 'topic')}, "
+        f"{count_of(restored.groups, 'group')}, {count_of(restored.acls, 'ACL')}, "
+        f"{count_of(restored.quotas, 'quota')} and {count_of(restored.passwords, 'password')}."
+    )
+    if restored.rights_back:
+        say("\n  ".join(("These rights are back:", *restored.rights_back)))
+    if restored.rights_left_out:
+        say("\n  ".join(("These were left out, because they may have been taken away:", *restored.rights_left_out)))
+        say("ACLs among them do not protect the restored topics. To bring all back, run this again with --with-rights.")
+    if restored.users:
+        say(
+            f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
+        )
+    if restored.settings_refused:
+        say("\n  ".join(("The cluster has refused these settings of the backup:", *restored.settings_refused)))
+    if restored.settings_left_out:
+        pairs = [f"{name}={value}" for name, value in sorted(restored.settings_left_out.items())]
+        say(
+            "This cluster has topics, or ACLs that may hide some, so its cluster-wide settings were not changed. To "
+            f"give all topics those of the backup, run: klamm configs alter {shlex.join(pairs)}"
+        )
+    if restored.expired:
+        say(
+            f"Retention has deleted records of {', '.join(restored.expired)}, or soon will. To get all of them back, "
+            "delete the topic, and restore it with --keep-records."
+        )
+    if restored.may_lack_deletions:
+        say(
+            f"In {', '.join(restored.may_lack_deletions)}, keys may be back that were deleted: two backups were "
+            "further apart than delete.retention.ms."
+        )
+    if restored.has_old_offsets:
+        say("The last backup could not read the offsets of groups. They are those of an earlier one, if there was one.")
+    if restored.lack_files:
+        say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
+    if restored.manifest_damage:
+        say(restored.manifest_damage)
+    if restored.left_out:
+        say("\n  ".join(("The backup is damaged. These were left out (offsets as they were):", *restored.left_out)))
+        say("A transaction that had records there has come back without them. No aborted record is in a backup.")
+    if restored.incomplete:
+        say(
+            f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "
+            "missing. Groups that had read further begin after the last record."
+        )
+    if restored.groups_refused:
+        fail("\n  ".join(("These share groups could not be restored:", *restored.groups_refused)))
+    if restored.acls_left_out:
+        fail(
+            f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "
+            "To get them back, set authorizer.class.name for all nodes, and run this command again with --with-rights"
+        )
+    if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets:
+        fail("The backup is not complete. If its cluster is still there, back it up again")
+
+
+def _settings(bootstrap_servers: str | None) -> dict[str, Any]:
+    servers = reachable_servers(bootstrap_servers)
+    return {} if servers is None else {"bootstrap_servers": servers}

@@ -1,0 +1,93 @@
+"""Arguments that several commands take, and how to read them. Mistakes raise `typer.BadParameter`."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Annotated, Final
+
+import typer
+
+from ..client.operations.partitions import Scope
+from ..client.operations.record_range import parse_time_ms
+from ..client.operations.units import plain_value
+from .completion import complete_topic
+
+Topic = Annotated[str, typer.Argument(help="The name of the topic.", autocompletion=complete_topic)]
+
+_NAME: Final = re.compile(r"(?:([a-z]+)-)?(\d{1,9})")
+_COMBINED: Final = "node"
+
+
+def parse_node(text: str, role: str, hint: str = "N") -> int:
+    """Returns the number of a node. `role` is "broker" or "controller"; "node-2" is the process of both.
+
+    :raises typer.BadParameter: the text names no node, or one with another role
+    """
+    found = _NAME.fullmatch(text.strip().lower())
+    if found is None or found[1] not in (None, role, _COMBINED):
+        raise typer.BadParameter(f"{text!r} must be a {role}, such as 2 or {role}-2", param_hint=hint)
+    return int(found[2])
+
+
+def parse_brokers(text: str, hint: str) -> list[int]:
+    """Reads "1,2,3" or "broker-1,broker-2". :raises typer.BadParameter: it has another form, or names a broker twice"""
+    brokers = [parse_node(part, "broker", hint) for part in text.split(",")]
+    if len(set(brokers)) < len(brokers):
+        raise typer.BadParameter(f"{text!r} names a broker twice", param_hint=hint)
+    return brokers
+
+
+def parse_scope(texts: list[str], hint: str = "--topic") -> Scope:
+    """Reads "TOPIC" and "TOPIC:0,2" texts. :raises typer.BadParameter: one has another form"""
+    scope: dict[str, frozenset[int]] = {}
+    for text in texts:
+        topic, separator, numbers = text.partition(":")
+        listed = numbers.split(",") if separator else []
+        if not topic or not all(number.isascii() and number.isdigit() for number in listed):
+            raise typer.BadParameter(f"{text!r} must have the form TOPIC or TOPIC:0,2", param_hint=hint)
+        partitions = frozenset(map(int, listed))
+        known = scope.get(topic)
+        scope[topic] = partitions if known is None else known | partitions if known and partitions else frozenset()
+    return scope
+
+
+@contextmanager
+def reading_option(option: str) -> Iterator[None]:
+    """Turns the ValueError of a parser into an error that names the option."""
+    try:
+        yield
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint=option) from None
+
+
+def now_ms() -> int:
+    """The time from which "-1h" counts back."""
+    return int(time.time() * 1000)
+
+
+def parse_time(text: str, option: str = "--timestamp") -> int:
+    """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
+    with reading_option(option):
+        return parse_time_ms(text, now_ms())
+
+
+def plain_settings(settings: Iterable[tuple[str, str]], option: str) -> dict[str, str]:
+    """Turns values such as 7d and 1GB into numbers. :raises typer.BadParameter: a unit does not fit its setting"""
+    with reading_option(option):
+        return {name: plain_value(name, value) for name, value in settings}
+
+
+def parse_state(text: str, states: Sequence[str]) -> str:
+    """Returns Kafka's spelling of a state. :raises typer.BadParameter: it is none of these"""
+    return parse_choice(text, states, "--state")
+
+
+def parse_choice(text: str, choices: Sequence[str], option: str) -> str:
+    """Returns the choice that differs at most in case. :raises typer.BadParameter: there is none"""
+    for choice in choices:
+        if choice.lower() == text.lower():
+            return choice
+    raise typer.BadParameter(f"{text!r} must be one of {', '.join(choices)}", param_hint=option)

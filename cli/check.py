@@ -1,0 +1,159 @@
+"""`klamm check -- COMMAND`: the explorer around a test of any language, with a cluster of its own."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+
+import typer
+
+from ..deploy.control.rule_check import check_broker, check_rule
+from ..faults.fault_rule import FaultRule
+from ..testing.explorer.options import SEEDS_DEFAULT, Options, read_options
+from ..testing.explorer.report import finding_lines, headline, run_line, summary_lines
+from ..testing.explorer.search import Runner, explore
+from ..testing.explorer.trial import Cause, Run, Trial
+from ..testing.fault_command import as_command
+from ..testing.options import TopicOptions, parse_settings, parse_topics, parse_variables
+from .arguments import plain_settings
+from .control import CHECK_FAILED
+from .fault import parse_fault
+from .terminal.output import client_errors, fail, say
+
+if TYPE_CHECKING:
+    from ..testing.kit import Kit
+
+T = TypeVar("T")
+Texts = list[str] | None
+
+
+def _each(name: str, metavar: str, help_text: str) -> Any:
+    return typer.Option(name, metavar=metavar, help=f"{help_text} May be repeated.")
+
+
+def check(
+    command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The test, after --. Exit code 0 is a pass.")],
+    programs: Annotated[
+        Texts, _each("--run", "LINE", "A program that runs beside the test, and is killed and restarted by faults.")
+    ] = None,
+    topics: Annotated[Texts, _each("--topic", "TEXT", 'A topic for each run, as in "orders partitions=3".')] = None,
+    variables: Annotated[Texts, _each("--env", "NAME", "A further variable that gets the address.")] = None,
+    settings: Annotated[Texts, _each("--setting", "NAME=VALUE", "A setting of the cluster.")] = None,
+    brokers: Annotated[int, typer.Option(min=1, max=100, help="The number of brokers.")] = 3,
+    seconds: Annotated[float | None, typer.Option(help="Begin no run after this time. Default: 60.")] = None,
+    runs: Annotated[int | None, typer.Option(help="Try at most this many faults.")] = None,
+    seeds: Annotated[int, typer.Option(help="The number of mixtures of faults.")] = SEEDS_DEFAULT,
+    seed: Annotated[int, typer.Option(help="The seed of the first mixture.")] = 0,
+    only: Annotated[Texts, _each("--only", "KIND", "Try only faults of this kind.")] = None,
+    skip: Annotated[Texts, _each("--skip", "KIND", "Do not try faults of this kind.")] = None,
+    also: Annotated[Texts, _each("--also", "KIND", "Also try faults of this kind.")] = None,
+    clients: Annotated[Texts, _each("--client", "ID", "Hit only the requests of this client id.")] = None,
+    inputs: Annotated[
+        Texts, _each("--input", "TOPIC", "A topic that the test writes to. It gets bad records, and no other faults.")
+    ] = None,
+    faults: Annotated[
+        Texts, _each("--fault", "TEXT", "Do not search: run once with this fault, written as for `klamm fault add`.")
+    ] = None,
+    timeout: Annotated[float, typer.Option(min=0, metavar="SECONDS", help="A run fails after this time.")] = 120,
+) -> None:
+    """Search for the fault that makes a test fail.
+
+    The test runs again and again, and finds an empty cluster at $KAFKA_BOOTSTRAP_SERVERS. The exit code is 3 if a run
+    has failed. For example: klamm check -- go test -count=1 ./...
+    """
+    from ..testing.explorer.command_runner import CommandRunner
+    from ..testing.kit import Kit  # imported here, because it imports grpc
+
+    trial = tuple(map(parse_fault, faults or ()))
+    try:
+        kinds: dict[str, Any] = {"only": only, "skip": skip, "also": also, "clients": clients, "inputs": inputs}
+        given = {name: value for name, value in kinds.items() if value}
+        options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, **given)
+        wanted = _parsed(parse_topics, topics, "--topic", "orders partitions=3")
+        wanted = [replace(each, settings=plain_settings(each.settings.items(), "--topic")) for each in wanted]
+        templates = _parsed(parse_variables, variables, "--env", "KAFKA_BROKERS")
+        for rule in trial:
+            check_rule(rule)
+        pairs = _parsed(parse_settings, settings, "--setting", "num.partitions=3").items()
+        kit = Kit(brokers=brokers, settings=plain_settings(pairs, "--setting"), spare=False)
+        for rule in trial:
+            check_broker(rule.selector.broker, kit.cluster.layout)
+    except ValueError as error:
+        fail(str(error), code=2)
+    if any(rule.action.kind == "kill" for rule in trial) and not programs:
+        fail("--kill needs a program to kill; name it with --run", code=2)
+    with client_errors(), kit:
+        _prepare(kit, wanted, templates)
+        runner = _printing(CommandRunner(kit, command, programs or (), timeout))
+        has_failed = _replay(runner, trial) if trial else _explore(runner, _applicable(options, bool(programs)))
+    raise typer.Exit(CHECK_FAILED if has_failed else 0)
+
+
+def _parsed(parse: Callable[[list[str]], T], texts: Texts, option: str, example: str) -> T:
+    """The messages of these parsers speak of pytest's configuration file."""
+    for text in texts or ():
+        try:
+            parse([text])
+        except ValueError:
+            raise ValueError(f'{text!r} is not valid; write something like {option} "{example}"') from None
+    return parse(texts or [])
+
+
+def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:
+    kit._variables = variables
+    for topic in topics:
+        kit.topic(topic.name, topic.partitions, replicas=topic.replicas, settings=topic.settings)
+    kit._declare_topics()
+
+
+def _applicable(options: Options, has_programs: bool) -> Options:
+    """Two kinds of faults have failures that are excused, and an exit code alone does not tell those from bugs."""
+    unclear = {"bad_record"} if not options.inputs else set()
+    unclear |= set() if has_programs else {"refusal"}
+    return replace(options, families=options.families - (unclear - options.named))
+
+
+def _printing(runner: Runner) -> Runner:
+    def run(trial: Trial, patience_s: float | None) -> Run:
+        result = runner(trial, patience_s)
+        print(run_line(trial, result, _spell), file=sys.stderr, flush=True)
+        return result
+
+    return run
+
+
+def _explore(runner: Runner, options: Options) -> bool:
+    exploration = explore(runner, options)
+    lines = summary_lines(exploration, _spell)
+    lines[0] = f"{lines[0].capitalize()}."
+    if (finding := exploration.finding) is not None:
+        _print_details(finding.run)
+        lines += ["", *finding_lines(finding, _spell)]
+        if finding.cause:
+            arguments = " ".join(f'--fault "{_spell(each).removeprefix("klamm fault add ")}"' for each in finding.cause)
+            lines.append(f"To see it again, add to this command: {arguments}")
+    print("\n".join(lines))
+    return finding is not None
+
+
+def _replay(runner: Runner, trial: Trial) -> bool:
+    run = runner(trial, None)
+    if run.failure is not None:
+        _print_details(run)
+        say(headline(run))
+    for cause in trial:
+        if cause not in run.fired:
+            say(f"This fault never fired: {_spell(cause)}")
+    return run.failure is not None or run.fired != trial
+
+
+def _print_details(run: Run) -> None:
+    for title, text in run.details:
+        print(f"--- {title} ---\n{text}\n")
+
+
+def _spell(cause: Cause) -> str:
+    assert isinstance(cause, FaultRule)  # the others need `Topic.seed`
+    return as_command(cause)

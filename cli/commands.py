@@ -1,0 +1,224 @@
+"""What all groups of commands have in common: they load a command when it is called, and accept Kafka's options.
+
+    klamm topics --create --topic orders      is    klamm topics create orders
+    klamm groups --describe --group billing   is    klamm groups describe billing
+
+For an unknown command they name the one that was probably meant, wherever it is; but none that may delete more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from difflib import SequenceMatcher, get_close_matches
+from functools import partial
+from importlib import import_module
+from typing import Any, Final
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from ..deploy.machine.errors import DeployError
+from .terminal.output import PROFILE
+from .terminal.suggestions import naming_cluster, with_cluster
+
+CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
+"""The class of all errors in what a user typed. It is click's or a copy of it, depending on the version of typer."""
+_KAFKA_TOOLS: Final = {
+    "cluster": "status",
+    "console-consumer": "consume",
+    "console-producer": "produce",
+    "consumer-groups": "groups",
+    "delete-records": "topics trim",
+    "get-offsets": "topics offsets",
+    "leader-election": "partitions elect-leaders",
+    "metadata-quorum": "status",
+    "reassign-partitions": "partitions reassign",
+    "server-start": "up",
+    "server-stop": "down",
+}
+_SAME_WORDS: Final = {
+    "add": "create",
+    "deleterecords": "trim",
+    "info": "describe",
+    "ls": "list",
+    "new": "create",
+    "remove": "delete",
+    "rm": "delete",
+    "show": "describe",
+    "start": "up",
+    "stop": "down",
+    "trim-prefix": "trim",
+    "truncate": "trim",
+    "update": "alter",
+}
+_DELETING: Final = ("abort", "clean", "delete", "drop", "give-up", "remove", "reset", "trim", "unregister")
+"""How the names of commands begin that cannot be undone."""
+_TYPO_RATIO: Final = 0.8
+"""Words that are more alike than this differ by a slip of the fingers. "clear" and "clean" are not."""
+_OPTIONS_FOR_ARGUMENTS: Final = {
+    "--add-config": ("settings",),
+    "--topic": ("topic", "topics", "name", "names"),
+    "--group": ("group", "groups"),
+}
+
+
+def command_group() -> typer.Typer:
+    """Returns an empty group of commands. Its name and its summary are in `app.py`."""
+    return typer.Typer(no_args_is_help=True, cls=Commands)
+
+
+class LazyCommand(TyperCommand):
+    """Stands in for a command, or a group of commands, in help and completion until it is called.
+
+    :param target: "module:name" of its function or its `command_group()`, in this package
+    :param summary: the help of a group, or the first sentence of a function's docstring
+    """
+
+    def __init__(self, name: str, target: str, summary: str) -> None:
+        super().__init__(name, help=summary)
+        self._target = target
+
+    def load(self) -> Any:
+        """Imports the module, and returns the real command."""
+        module, _, attribute = self._target.partition(":")
+        target = getattr(import_module(f".{module}", __package__), attribute)
+        parent = typer.Typer(rich_markup_mode=None)  # its commands inherit the plain style of help
+        if isinstance(target, typer.Typer):
+            parent.add_typer(target, name=self.name, help=self.help)
+        else:
+            parent.command(self.name)(target)
+        return typer.main.get_group(parent).commands[str(self.name)]
+
+
+class Commands(TyperGroup):
+    """A group of commands."""
+
+    def load(self, name: str) -> Any:
+        """Returns the command with its options and subcommands, or None if there is none with this name."""
+        command = self.commands.get(name)
+        if isinstance(command, LazyCommand):
+            command = self.commands[name] = command.load()
+        return command
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Accepts `--create` for the command `create`, as Kafka's tools have it, and --profile before the command."""
+        if args and args[0].partition("=")[0] == "--profile" and "--" not in args:
+            count = 1 if "=" in args[0] else 2
+            args = [*args[count:], *args[:count]]
+        if ctx.parent is not None and args and args[0] not in self.commands:
+            for position, word in enumerate(args):
+                if word.startswith("--") and word[2:] in self.commands:
+                    args = [word[2:], *args[:position], *args[position + 1 :]]
+                    break
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Runs the command."""
+        try:
+            return super().invoke(ctx)
+        except DeployError as error:
+            error.args = (with_cluster(str(error)),)  # it is printed later, when the options are forgotten
+            raise
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Finds the command, or names the one that was meant."""
+        if len(args) > 1 and args[1] in getattr(self.load(args[0].removesuffix("s")), "commands", ()):
+            args = [args[0].removesuffix("s"), *args[1:]]  # `klamm brokers` is a list, `klamm broker` has the commands
+        command = self.load(args[0])
+        if command is not None:
+            rest = _take_profile(ctx, command, args[1:])
+            if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
+                root = ctx.find_root()
+                root.with_resource(naming_cluster(options, partial(_count_command_words, root.command)))
+            return super().resolve_command(ctx, [args[0], *_as_arguments(command, rest)])
+        if not ctx.resilient_parsing and not args[0].startswith("-"):
+            root = ctx.find_root()
+            here = ctx.command_path[len(root.command_path) :].split()
+            found = _meant(args[0], here, [" ".join(path) for path in _paths(root.command)])
+            hint = f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in found)}?" if found else ""
+            ctx.fail(f"No such command {args[0]!r}.{hint}")
+        return super().resolve_command(ctx, args)
+
+
+def _takes_cluster(command: Any) -> bool:
+    return any(parameter.name in ("bootstrap_servers", "registry_url") for parameter in command.params)
+
+
+def _cluster_options(ctx: Any, args: list[str]) -> list[str]:
+    """The options with which the user has named the cluster."""
+    servers = []
+    for word, following in zip(args, [*args[1:], ""], strict=False):
+        option, has_value, value = word.partition("=")
+        if option in ("--bootstrap-servers", "--bootstrap-server"):
+            servers = ["--bootstrap-servers", value if has_value else following]
+    return [*servers, "--profile", ctx.meta[PROFILE]] if ctx.meta.get(PROFILE) else servers
+
+
+def _count_command_words(group: Any, words: list[str]) -> int:
+    """How many of the first words name a command that can reach any cluster; 0 if they name none."""
+    for count, word in enumerate(words, start=1):
+        group = group.load(word)
+        if not isinstance(group, Commands):
+            return count if group is not None and _takes_cluster(group) else 0
+    return 0
+
+
+def _take_profile(ctx: Any, command: Any, args: list[str]) -> list[str]:
+    """Each command with --bootstrap-servers or --registry-url takes --profile. Notes it, and returns the rest."""
+    if not _takes_cluster(command):
+        return args
+    words = iter(args)
+    rest: list[str] = []
+    for word in words:
+        if word == "--":
+            return [*rest, word, *words]
+        option, has_value, value = word.partition("=")
+        if option != "--profile":
+            rest.append(word)
+            continue
+        ctx.meta[PROFILE] = value if has_value else next(words, "")
+        if not ctx.meta[PROFILE] and not ctx.resilient_parsing:
+            ctx.fail("Option '--profile' requires a name. See `klamm profile list`.")
+    return rest
+
+
+def _as_arguments(command: Any, args: list[str]) -> list[str]:
+    """Turns `--topic orders` into `orders` if the command takes the topic as an argument."""
+    options = {option for parameter in command.params for option in parameter.opts}
+    names = {parameter.name for parameter in command.params if parameter.param_type_name == "argument"}
+    for option, arguments in _OPTIONS_FOR_ARGUMENTS.items():
+        if option not in options and names.intersection(arguments):
+            args = [word.removeprefix(f"{option}=") for word in args if word != option]
+    return args
+
+
+def _paths(group: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    for name in list(group.commands):
+        command = group.load(name)
+        if not command.hidden:
+            yield (*above, name)
+            if hasattr(command, "commands"):
+                yield from _paths(command, (*above, name))
+
+
+def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
+    """Returns the commands that a user may have meant, only the most likely ones. `here` is the group before it."""
+    word = word.lower().removeprefix("kafka-").removesuffix(".sh")
+    inside = {path.removeprefix(" ".join([*here, ""])): path for path in paths if path.split()[:-1] == here}
+    if _SAME_WORDS.get(word) in inside:
+        return [inside[_SAME_WORDS[word]]]
+    if word in _KAFKA_TOOLS:
+        return [_KAFKA_TOOLS[word]]
+    near = get_close_matches(word, inside, n=2)
+    if safe := [name for name in near if not name.startswith(_DELETING) or (name == near[0] and _is_typo(word, name))]:
+        return [inside[name] for name in safe]
+    # `klamm topics clean` is not meant to delete the whole cluster.
+    return [] if here and word.startswith(_DELETING) else [path for path in paths if path.split()[-1] == word][:3]
+
+
+def _is_typo(word: str, name: str) -> bool:
+    """A word with a further part, such as "delete-records" for "delete" or "cleanup" for "clean", means something
+    else.
+    """
+    is_longer = word.count("-") > name.count("-") or len(word) > len(name) + 1
+    return not is_longer and SequenceMatcher(None, word, name).ratio() > _TYPO_RATIO

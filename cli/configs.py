@@ -1,0 +1,159 @@
+"""`klamm configs ...`: settings that change while the cluster runs, apart from those of single topics."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import typer
+
+from ..client.operations.units import shown_value
+from ..client.structs import ConfigEntry, ConfigResource, ConfigResourceType
+from .arguments import plain_settings
+from .commands import command_group
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    connected_admin,
+    parse_pairs,
+    print_json,
+    print_table,
+    say,
+)
+
+commands = command_group()
+
+Broker = Annotated[int | None, typer.Option("--broker", metavar="ID", help="The settings of one broker.")]
+Group = Annotated[str | None, typer.Option("--group", metavar="GROUP", help="The settings of one group.")]
+Loggers = Annotated[int | None, typer.Option("--loggers", metavar="ID", help="The log levels of one broker.")]
+ClientMetrics = Annotated[
+    str | None, typer.Option("--client-metrics", metavar="NAME", help="A subscription to the metrics of clients.")
+]
+
+
+class _Target(NamedTuple):
+    resource_type: ConfigResourceType
+    name: str
+    source: str  # of the values that are set on it
+    words: str
+
+
+_CLUSTER: Final = _Target(ConfigResourceType.BROKER, "", "CLUSTER", "the cluster-wide defaults")
+
+
+def _target(broker: int | None, group: str | None, loggers: int | None, client_metrics: str | None) -> _Target:
+    named = [
+        _Target(resource_type, str(name), source, words)
+        for resource_type, name, source, words in (
+            (ConfigResourceType.BROKER, broker, "BROKER", f"the settings of broker {broker}"),
+            (ConfigResourceType.GROUP, group, "GROUP", f"the settings of the group {group}"),
+            (ConfigResourceType.BROKER_LOGGER, loggers, "LOGGER", f"the log levels of broker {loggers}"),
+            (ConfigResourceType.CLIENT_METRICS, client_metrics, "CLIENT_METRICS", f"the subscription {client_metrics}"),
+        )
+        if name is not None
+    ]
+    if len(named) > 1:
+        raise typer.BadParameter("use only one of --broker, --group, --loggers and --client-metrics")
+    return named[0] if named else _CLUSTER
+
+
+@commands.command("describe")
+@client_errors()
+def describe_configs(
+    everything: Annotated[bool, typer.Option("--all", help="Show also those that nobody has changed.")] = False,
+    broker: Broker = None,
+    group: Group = None,
+    loggers: Loggers = None,
+    client_metrics: ClientMetrics = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show what was changed for the cluster, a broker or a group."""
+    target = _target(broker, group, loggers, client_metrics)
+    resource = ConfigResource(target.resource_type, target.name)
+    with connected_admin(bootstrap_servers) as admin:
+        described = admin.describe_configs([resource])[resource]
+    entries = [entry for entry in described if everything or entry.source == target.source]
+    if as_json:
+        print_json({entry.name: None if entry.is_sensitive else entry.value for entry in entries})
+    elif not entries and target is _CLUSTER:
+        say("No cluster-wide default has been changed. To change one: klamm configs alter SETTING=VALUE")
+    elif not entries:
+        say(f"Nothing is set in {target.words}. To see what applies, add --all.")
+    elif target is _CLUSTER:
+        print_table(("broker setting", "cluster-wide default"), [(each.name, _shown(each)) for each in entries])
+    elif loggers is not None:
+        print_table(("logger", "level"), [(entry.name, entry.value) for entry in entries])
+    else:
+        rows = [(each.name, _shown(each), each.source.lower()) for each in entries]
+        print_table(("setting", "value", "from"), rows)
+
+
+def _shown(entry: ConfigEntry) -> str | None:
+    return "(hidden)" if entry.is_sensitive else shown_value(entry.name, entry.value)
+
+
+@commands.command("alter")
+@client_errors()
+def alter_configs(
+    settings: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="SETTING=VALUE",
+            help="Such as log.retention.ms=1h or log.retention.bytes=1GB; with --loggers, root=DEBUG.",
+        ),
+    ] = None,
+    delete_config: Annotated[
+        list[str] | None,
+        typer.Option("--delete-config", metavar="SETTING", help="Go back to the default. Can be repeated."),
+    ] = None,
+    file: Annotated[
+        Path | None,
+        typer.Option("--from-file", metavar="FILE", help="Read settings from a properties file. Use it for passwords."),
+    ] = None,
+    broker: Broker = None,
+    group: Group = None,
+    loggers: Loggers = None,
+    client_metrics: ClientMetrics = None,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Change settings of the cluster, a broker or a group. They apply at once.
+
+    Cluster-wide defaults have the names of broker settings, and count for every broker and topic that has no value of
+    its own. To change a single topic, use `klamm topics alter`.
+    """
+    target = _target(broker, group, loggers, client_metrics)
+    pairs = [*({} if file is None else _read_settings(file)).items(), *parse_pairs(settings or [], "SETTING=VALUE")]
+    changes: dict[str, str | None] = {**plain_settings(pairs, "SETTING=VALUE"), **dict.fromkeys(delete_config or [])}
+    if not changes:
+        raise typer.BadParameter("nothing to change; name a SETTING=VALUE, or use --delete-config")
+    with connected_admin(bootstrap_servers) as admin:
+        admin.alter_configs([ConfigResource(target.resource_type, target.name, changes)])
+    say(f"Changed {target.words}.")
+
+
+def _read_settings(file: Path) -> dict[str, str]:
+    import javaproperties
+
+    try:
+        return {name: value.strip() for name, value in javaproperties.loads(file.read_text(encoding="utf-8")).items()}
+    except OSError as error:
+        raise typer.BadParameter(f"{file}: {error.strerror}") from None
+    except ValueError:  # its message may quote a password
+        raise typer.BadParameter(f"{file} is no properties file in UTF-8") from None
+
+
+@commands.command("list")
+@client_errors()
+def list_configured(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List groups with settings, and subscriptions to client metrics."""
+    with connected_admin(bootstrap_servers) as admin:
+        resources = admin.list_config_resources([ConfigResourceType.GROUP, ConfigResourceType.CLIENT_METRICS])
+    rows = [(each.resource_type.name.lower().replace("_", "-"), each.name) for each in resources]
+    if as_json:
+        print_json([{"type": kind, "name": name} for kind, name in rows])
+    elif rows:
+        print_table(("type", "name"), rows)
+    else:
+        say("No group has settings of its own, and there is no subscription to client metrics.")

@@ -1,0 +1,169 @@
+"""`klamm console`: serves web pages for a cluster."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import webbrowser
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from ..client.security import FILE_VARIABLE
+from ..deploy.machine.errors import DeployError
+from ..deploy.machine.standing_cluster import exists
+from ..schemas.registry_client import RegistrySettings
+from .chosen_registry import RegistryUrl, registry_settings
+from .folder import FOLDER
+from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers
+
+_LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
+_ANYWHERE: Final = ("0.0.0.0", "::")
+_REGISTRY_S_MAX: Final = 5.0
+"""People wait less for a page than for a command."""
+
+
+def console(
+    context: typer.Context,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    host: Annotated[str, typer.Option(help="The address to listen on. By default, only this machine can connect.")] = (
+        _LOOPBACK[0]
+    ),
+    port: Annotated[int, typer.Option(min=0, max=65535, help="The port to listen on; 0: any free one.")] = 8080,
+    login: Annotated[
+        bool, typer.Option("--login", help="Visitors log in as users of the cluster, and may do what those may.")
+    ] = False,
+    name: Annotated[
+        list[str] | None,
+        typer.Option("--name", help="A name by which browsers reach the console, if --host is none. Can be repeated."),
+    ] = None,
+    proxy: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--proxy",
+            help="The address of a proxy in front of the console, which tells the addresses of visitors "
+            "(X-Forwarded-For). Can be repeated.",
+        ),
+    ] = None,
+    settings: Annotated[
+        Path | None,
+        typer.Option(help="A file that names schemas, and says what to hide in records (docs/use/console.md)."),
+    ] = None,
+    open_browser: Annotated[bool, typer.Option("--open", help="Open it in a browser.")] = False,
+) -> None:
+    """Show the cluster live in a browser.
+
+    There you can also work with topics, messages, schemas and groups.
+    """
+    with client_errors():
+        servers = reachable_servers(bootstrap_servers)
+        # Only the cluster in this folder can be broken on purpose, and only if no other one was named.
+        folder = FOLDER if bootstrap_servers is None or _is_here(bootstrap_servers) else None
+        _serve(
+            servers,
+            host,
+            port,
+            folder,
+            settings,
+            registry=_registry(context, registry_url),
+            login=login,
+            names=name or [],
+            proxies=proxy or [],
+            open_browser=open_browser,
+        )
+
+
+def _registry(context: typer.Context, url: str | None) -> RegistrySettings | None:
+    try:
+        found = registry_settings(url, context.meta.get(GIVEN_SERVERS), context.meta.get(PROFILE))
+    except ValueError as error:
+        raise DeployError(str(error)) from None
+    return found and replace(found, timeout_s=_REGISTRY_S_MAX)
+
+
+def _is_here(servers: str) -> bool:
+    from ..deploy.machine.standing_cluster import StandingCluster
+
+    return exists(FOLDER) and StandingCluster.load(FOLDER).layout.bootstrap_servers == servers
+
+
+def _serve(
+    servers: str | None,
+    host: str,
+    port: int,
+    folder: Path | None,
+    settings_file: Path | None,
+    *,
+    login: bool,
+    names: list[str],
+    open_browser: bool,
+    proxies: Sequence[str] = (),
+    registry: RegistrySettings | None = None,
+) -> None:
+    try:
+        import uvicorn
+
+        from ..console.app import make_app
+        from ..console.local_nodes import StandingNodes
+        from ..console.records.contents import Contents
+        from ..console.records.settings import ConsoleSettings, ConsoleSettingsError
+        from ..console.visitors import Visitors
+    except ModuleNotFoundError as error:
+        raise DeployError(f"the console needs the package {error.name}: pip install 'klamm[console]'") from None
+    settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
+    if login:
+        settings |= _without_user()
+    nodes = StandingNodes(folder) if folder is not None and exists(folder) else None
+    try:
+        contents = Contents(None if settings_file is None else ConsoleSettings.load(settings_file), registry)
+    except ConsoleSettingsError as error:
+        raise DeployError(str(error)) from error
+    except OSError as error:
+        raise DeployError(f"a file for the registry's TLS cannot be used: {error}") from None
+    visitors = Visitors(settings, nodes, with_login=login, contents=contents)
+    with listen(host, port) as listening:
+        port = listening.getsockname()[1]
+        shown = "localhost" if host in _ANYWHERE else host
+        address = f"http://{f'[{shown}]' if ':' in shown else shown}:{port}/"
+        query = "" if login else f"?token={visitors.token}"
+        print(f"The console is at {address}{query}\nCtrl-C ends it.", flush=True)
+        if open_browser:
+            webbrowser.open(address if login else f"{address}?token={visitors.ticket()}")
+        config = uvicorn.Config(
+            make_app(visitors, [*_LOOPBACK, "[::1]", host, *names]),
+            log_level="warning",
+            access_log=False,
+            forwarded_allow_ips=list(proxies),  # not this machine by default: any of its users could claim any address
+            server_header=False,
+            timeout_graceful_shutdown=1,
+        )
+        uvicorn.Server(config).run(sockets=[listening])
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """:raises DeployError: another program listens there"""
+    try:
+        return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        raise DeployError(
+            f"port {port} is in use, perhaps by another console; choose another port with --port, such as --port 0"
+        ) from None
+
+
+def _without_user() -> dict[str, Any]:
+    """The security settings in the file that KLAMM_CLIENT_CONFIG names, except for who logs in."""
+    from ..client.security import settings_in_file
+
+    settings = settings_in_file()
+    if not str(settings.get("security_protocol", "")).startswith("SASL"):
+        raise DeployError(
+            "--login needs a cluster whose clients log in; name a file with security_protocol=SASL_SSL in "
+            f"{FILE_VARIABLE}"
+        )
+    return {key: value for key, value in settings.items() if not key.startswith("sasl_plain_")}

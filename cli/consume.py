@@ -1,0 +1,263 @@
+"""`klamm consume`, which prints records in a format that the user can choose."""
+
+from __future__ import annotations
+
+import re
+import sys
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Annotated, Final, cast
+
+import typer
+
+from ..client.operations import reading
+from ..client.operations.record_json import json_line
+from ..client.operations.record_range import END, START, RecordRange, parse_offset_range, parse_time_range
+from ..client.structs import ConsumerRecord
+from ..schemas import wire_format
+from ..schemas.sandbox import BlockingSandbox
+from .arguments import now_ms, reading_option
+from .chosen_registry import RegistryUrl, known_registry
+from .completion import complete_topic
+from .record_format import Part, parse_format
+from .record_schemas import Decoding
+from .terminal.output import BootstrapServers, client_errors, connected_admin, reachable_servers
+
+if TYPE_CHECKING:
+    from ..client.arguments import IsolationLevel
+    from ..client.consumer import Consumer
+
+_METADATA_AGE_MS: Final = 300_000
+_REGEX_METADATA_AGE_MS: Final = 2000
+"""How soon a new topic is noticed that matches --regex."""
+
+
+@client_errors()
+def consume(
+    context: typer.Context,
+    topics: Annotated[list[str], typer.Argument(help="The topics to read.", autocompletion=complete_topic)],
+    regex: Annotated[
+        bool,
+        typer.Option(
+            "--regex",
+            "-r",
+            help="The topics are regular expressions for whole names. Without a range, new topics are read too.",
+        ),
+    ] = False,
+    from_beginning: Annotated[
+        bool, typer.Option("--from-beginning", "-b", help="Start at the oldest record. The same as --offset start.")
+    ] = False,
+    offset: Annotated[
+        str | None,
+        typer.Option(
+            "--offset",
+            "-o",
+            metavar="FROM[:TO]",
+            help="Where to start in each partition: start, end (default), an offset, -N for the last N records, or +N "
+            "for N offsets after the start. With :TO, stop before that place: 5:7 prints offsets 5 and 6, and :end all "
+            "that exist now. @TIME is the same as --timestamp TIME.",
+        ),
+    ] = None,
+    timestamp: Annotated[
+        str | None,
+        typer.Option(
+            "--timestamp",
+            "-t",
+            metavar="FROM[:TO]",
+            help="Start at the first record that is at least this new: -1h (an hour ago), 2026-01-31T12:00:00 (local "
+            "time, unless it has a zone), or milliseconds since 1970. With :TO, stop before another time, at the end, "
+            "or after a duration: -2h:-1h, -1h:end, 2026-01-31:10m.",
+        ),
+    ] = None,
+    partition: Annotated[
+        list[int] | None,
+        typer.Option("--partition", "-p", min=0, help="Read this partition. Can be repeated. Default: all."),
+    ] = None,
+    max_messages: Annotated[
+        int | None, typer.Option("--max-messages", "-n", min=0, help="Stop after this many records.")
+    ] = None,
+    exit_at_end: Annotated[
+        bool, typer.Option("--exit-at-end", "-e", help="Stop at the last record that exists now.")
+    ] = False,
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group", "-g", help="Read as a member of this consumer group: share its partitions, and commit offsets."
+        ),
+    ] = None,
+    share: Annotated[
+        str | None,
+        typer.Option(
+            "--share",
+            metavar="GROUP",
+            help="Take records as jobs of this share group. Each one that is printed is accepted, so no worker of the "
+            "group gets it.",
+        ),
+    ] = None,
+    isolation_level: Annotated[
+        str,
+        typer.Option(
+            "--isolation-level",
+            help="read_committed leaves out the records of aborted transactions, and waits for the end of open ones. "
+            "read_uncommitted prints everything at once.",
+        ),
+    ] = "read_uncommitted",
+    output_format: Annotated[
+        str | None,
+        typer.Option(
+            "--format",
+            "-f",
+            help="How to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp (ms), %D "
+            "time, %h headers, %K key size, %S value size, %e leader epoch, %% percent sign, \\n, \\t. Default: %s\\n",
+        ),
+    ] = None,
+    raw: Annotated[
+        bool, typer.Option("--raw", help="Do not decode keys and values, even if a schema registry is known.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print each record as a line of JSON, which `klamm produce --json` reads.")
+    ] = False,
+) -> None:
+    """Print the records of topics as they arrive. Press Ctrl-C to stop.
+
+    With a range, it stops at the end of the range, or at the last record that exists now if that comes first.
+    If a schema registry is known, keys and values that name a schema are printed as JSON.
+    """
+    from ..client.consumer import Consumer  # here, because it imports grpc
+
+    wanted = _parse_range(from_beginning, offset, timestamp, exit_at_end)
+    if as_json and output_format is not None:
+        raise typer.BadParameter("--format and --json cannot be used together")
+    if group is not None and (partition or wanted.start not in (START, END) or wanted.end not in (None, END)):
+        raise typer.BadParameter(
+            "--group continues at the committed offsets; it cannot be used with --partition, --timestamp or an offset "
+            "number"
+        )
+    if share is not None and (
+        group is not None or regex or partition or wanted != RecordRange() or isolation_level != "read_uncommitted"
+    ):
+        raise typer.BadParameter(
+            "--share cannot be used with --group, --regex, --partition, --isolation-level or a range; the group's "
+            "settings share.auto.offset.reset and share.isolation.level say what it reads"
+        )
+    layout: list[Part] = [json_line] if as_json else parse_format(output_format)
+    decoding = None
+    if not raw and (registry := known_registry(context, registry_url)):
+        decoding = Decoding(registry, context.with_resource(BlockingSandbox()), _shown_parts(output_format, as_json))
+        layout = [decoding.json_line] if as_json else [partial(_decoded_line, decoding, layout)]
+    with reading_option("--regex"):
+        pattern = reading.topic_pattern(topics) if regex else None
+    if pattern is not None and partition:
+        raise typer.BadParameter("--regex and --partition cannot be used together")
+    if max_messages == 0:
+        return
+    bootstrap_servers = reachable_servers(bootstrap_servers)
+    if share is not None:
+        _print_jobs(bootstrap_servers, share, topics, max_messages, layout)
+        return
+    if pattern is not None:
+        with connected_admin(bootstrap_servers) as admin:
+            topics = reading.matching_topics(admin, pattern)
+    with Consumer(
+        bootstrap_servers=bootstrap_servers,
+        client_id="klamm-consume",
+        group_id=group,
+        # Without a group, this is for new topics, and for a reader that retention has overtaken.
+        auto_offset_reset="latest" if group is not None and wanted.start == END else "earliest",
+        default_api_timeout_ms=15_000,
+        metadata_max_age_ms=_REGEX_METADATA_AGE_MS if regex else _METADATA_AGE_MS,
+        isolation_level=cast("IsolationLevel", isolation_level),
+    ) as consumer:
+        ends = _begin(consumer, topics, pattern, partition or [], wanted)
+        if wanted == RecordRange() and group is None and sys.stdout.isatty():
+            print("Waiting for new records. To see older ones, use --from-beginning.", file=sys.stderr)
+        _print_records(consumer, ends, max_messages, layout, decoding)
+
+
+def _shown_parts(output_format: str | None, as_json: bool) -> list[wire_format.Part]:
+    fields = set(re.findall("%(.)", "%k%s" if as_json else "%s" if output_format is None else output_format))
+    letters: dict[wire_format.Part, set[str]] = {"key": {"k"}, "value": {"s", "v"}}
+    return [part for part in letters if fields & letters[part]]
+
+
+def _decoded_line(decoding: Decoding, layout: list[Part], record: ConsumerRecord) -> bytes:
+    record = decoding.decoded(record)
+    return b"".join(part(record) for part in layout)
+
+
+def _parse_range(from_beginning: bool, offset: str | None, timestamp: str | None, exit_at_end: bool) -> RecordRange:
+    """Reads the options that say where to start and to stop. :raises typer.BadParameter: they are not valid"""
+    given = {"--from-beginning": from_beginning or None, "--offset": offset, "--timestamp": timestamp}
+    if len(chosen := [name for name, value in given.items() if value is not None]) > 1:
+        raise typer.BadParameter(f"{' and '.join(chosen)} cannot be used together")
+    found = RecordRange(START if from_beginning else END)
+    with reading_option("".join(chosen)):
+        if offset is not None:
+            found = parse_offset_range(offset, now_ms())
+        if timestamp is not None:
+            found = parse_time_range(timestamp, now_ms())
+    return found._replace(end=END) if exit_at_end and found.end is None else found
+
+
+def _begin(
+    consumer: Consumer, topics: list[str], pattern: re.Pattern[str] | None, numbers: list[int], wanted: RecordRange
+) -> reading.Offsets | None:
+    """Gives the consumer its partitions, and returns where to stop in them."""
+    partitions = reading.partitions_of(consumer, topics, numbers)
+    followed = None if pattern is None or wanted.end is not None else pattern.pattern
+    if consumer.group_metadata().group_id is not None:
+        consumer.subscribe(topics if followed is None else (), followed)
+        return None if wanted.end is None else consumer.end_offsets(partitions)
+    starts, ends = reading.offsets_of_range(consumer, partitions, wanted)
+    if followed is not None:
+        consumer.subscribe(pattern=followed)
+        consumer.topics()  # without a group, the partitions are assigned when the metadata has arrived
+    else:
+        consumer.assign(partitions)
+    for partition in consumer.assignment() & starts.keys():
+        consumer.seek(partition, starts[partition])
+    return ends
+
+
+def _print_jobs(servers: str | None, group: str, topics: list[str], count_max: int | None, layout: list[Part]) -> None:
+    """Ctrl-C is not a failure. A job is accepted only after its line was written."""
+    from ..client.share_consumer import ShareConsumer
+
+    with connected_admin(servers) as admin:
+        admin.describe_topics(topics)  # a member would wait for a misspelt topic for ever
+    output = sys.stdout.buffer
+    with ShareConsumer(
+        *topics, bootstrap_servers=servers, client_id="klamm-consume", group_id=group, default_api_timeout_ms=15_000
+    ) as queue:
+        with suppress(KeyboardInterrupt):
+            for job in islice(queue, count_max):
+                with job:
+                    output.write(b"".join(part(job.record) for part in layout))
+                    output.flush()
+        queue.flush()
+
+
+def _print_records(
+    consumer: Consumer,
+    ends: reading.Offsets | None,
+    count_max: int | None,
+    layout: list[Part],
+    decoding: Decoding | None,
+) -> None:
+    """Ctrl-C is not a failure. A group commits only the records that were printed."""
+    output, prepare = sys.stdout.buffer, None if decoding is None else decoding.prepare
+
+    def print_record(record: ConsumerRecord) -> None:
+        for part in layout:
+            output.write(part(record))
+
+    try:
+        with suppress(KeyboardInterrupt):
+            reading.read_records(
+                consumer, ends, print_record, count_max=count_max, on_polled=prepare, on_poll_end=output.flush
+            )
+    finally:
+        output.flush()

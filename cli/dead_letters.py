@@ -1,0 +1,189 @@
+"""`klamm queues dead-letters` and `klamm queues send-back`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections import deque
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from ..client.operations import dead_letters
+from ..client.operations.dead_letters import PROGRESS_PREFIX, DeadLetter, LostJobError
+from ..client.operations.queues import DEAD_LETTER_TOPIC, queue_settings
+from ..client.operations.record_json import json_line
+from ..client.operations.units import timestamp_text
+from ..client.operations.wording import count_of
+from ..proto.errors import KafkaError
+from ..proto.identifiers import TopicPartition
+from .completion import complete_queue
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    client_errors,
+    connected_admin,
+    fail,
+    print_json,
+    print_table,
+    reachable_servers,
+    say,
+    without_empty_columns,
+)
+
+if TYPE_CHECKING:
+    from ..client.admin import Admin
+    from ..client.consumer import Consumer
+
+Queue = Annotated[str, typer.Argument(help="The id of the share group.", autocompletion=complete_queue)]
+
+_TEXT_LENGTH_MAX: Final = 60
+_LOST_SHOWN_MAX: Final = 10
+
+
+@client_errors()
+def show(
+    queue: Queue,
+    with_sent: Annotated[bool, typer.Option("--all", help="Also show those that were sent back.")] = False,
+    last: Annotated[int, typer.Option("--last", "-n", min=1, metavar="N", help="Show at most the last N.")] = 100,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the jobs that a queue has given up, and why."""
+    servers, count = reachable_servers(bootstrap_servers), 0
+    kept: dict[int, deque[DeadLetter]] = {}  # by partition
+
+    def keep(letter: DeadLetter) -> None:
+        nonlocal count
+        count += 1
+        kept.setdefault(letter.record.partition, deque(maxlen=last)).append(letter)
+
+    with connected_admin(servers) as admin, _consumer(servers) as consumer:
+        topic = _topic_of(admin, queue)
+        dead_letters.read_dead_letters(consumer, queue, topic, _sent_until(admin, queue), keep, with_sent=with_sent)
+    letters = sorted((each for some in kept.values() for each in some), key=lambda each: each.record.timestamp)[-last:]
+    if as_json:
+        print_json([_document(each) for each in letters])
+    elif letters:
+        columns = ("time", "topic", "partition", "offset", "attempts", "reason", "key", "value", "sent back")
+        print_table(*without_empty_columns(columns, [_row(each) for each in letters], columns[-3:]))
+    else:
+        print(f"{topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
+    if count > len(letters):
+        say(f"These are the last {len(letters)} of {count}. For more, use --last.", sys.stderr)
+
+
+@client_errors()
+def send_back(
+    queue: Queue,
+    limit: Annotated[int | None, typer.Option("--limit", min=1, metavar="N", help="Send only the first N.")] = None,
+    from_source: Annotated[
+        bool, typer.Option("--from-source", help="Read each job from its topic, even if the dead letter has a copy.")
+    ] = False,
+    again: Annotated[bool, typer.Option("--again", help="Also send those that were sent back before.")] = False,
+    skip_lost: Annotated[
+        bool, typer.Option("--skip-lost", help="Skip dead letters whose jobs cannot be read any more.")
+    ] = False,
+    execute: Annotated[bool, typer.Option("--execute/--dry-run", help="Send them. Default: only count them.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Write dead letters to their topics again, as new jobs.
+
+    Every other group that reads these topics gets them again, too. The queue remembers which were sent back.
+    """
+    from ..client.arguments import FOR_ANY_RECORD
+    from ..client.producer import Producer
+
+    servers = reachable_servers(bootstrap_servers)
+    with connected_admin(servers) as admin, ExitStack() as stack:
+        topic, producer = _topic_of(admin, queue), None
+        partitions = set(admin.list_share_group_offsets(queue))
+        if execute:
+            arguments: Any = {"client_id": "klamm-cli", "transactional_id": PROGRESS_PREFIX + queue, **FOR_ANY_RECORD}
+            producer = stack.enter_context(Producer(bootstrap_servers=servers, **arguments))
+            producer.init_transactions()
+        sent_until = _sent_until(admin, queue)
+        letters, sources = stack.enter_context(_consumer(servers)), stack.enter_context(_consumer(servers))
+        originals = partial(dead_letters.read_original, sources)
+        job_of = partial(dead_letters.job_of, partitions=partitions, originals=originals, from_source=from_source)
+        read = partial(dead_letters.read_dead_letters, letters, queue, topic, sent_until, with_sent=again)
+        sender = dead_letters.Sender(producer, queue, sent_until)
+        try:
+            lost = sender.send_all(read, job_of, limit=limit, skip_lost=skip_lost or not execute)
+        except KafkaError as error:
+            advice = ". To pass over it, add --skip-lost" if isinstance(error, LostJobError) else ""
+            fail(f"stopped after {count_of(sender.sent, 'job')}: {error}{advice}")
+    if as_json:
+        print_json({"group_id": queue, "executed": execute, "jobs": sender.sent, "lost": lost})
+    else:
+        _print_result(sender.sent, lost, execute=execute)
+
+
+def queue_names(admin: Admin) -> list[str]:
+    """The ids of all share groups."""
+    return [group.group_id for group in admin.list_share_groups()]
+
+
+def _print_result(sent: int, lost: list[str], *, execute: bool) -> None:
+    if lost:
+        heading = "were passed over" if execute else "cannot be sent back, and need --skip-lost"
+        more = [f"and {len(lost) - _LOST_SHOWN_MAX} more"] if lost[_LOST_SHOWN_MAX:] else []
+        say("\n  ".join((f"These {heading}:", *map(_printable, lost[:_LOST_SHOWN_MAX]), *more)))
+    if not sent:
+        say("There is nothing to send back.")
+    elif execute:
+        say(f"Sent back {count_of(sent, 'job')}. Other groups that read the same topics get them again, too.")
+    else:
+        say(f"{count_of(sent, 'job')} can be sent back. Other groups that read the same topics would get them, too.")
+        say("Nothing was changed. To send them, add --execute.")
+
+
+def _topic_of(admin: Admin, queue: str) -> str:
+    topic = queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
+    if not topic:
+        admin.describe_share_groups([queue])  # its error comes first
+        raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: klamm queues setup {queue}")
+    return topic
+
+
+def _sent_until(admin: Admin, queue: str) -> dict[TopicPartition, int]:
+    return {name: each.offset for name, each in admin.list_consumer_group_offsets(PROGRESS_PREFIX + queue).items()}
+
+
+@contextmanager
+def _consumer(servers: str | None) -> Iterator[Consumer]:
+    from ..client.consumer import Consumer
+
+    settings: Any = {"client_id": "klamm-consume", "auto_offset_reset": "earliest", "default_api_timeout_ms": 15_000}
+    with Consumer(bootstrap_servers=servers, **settings) as consumer:
+        yield consumer
+
+
+def _row(letter: DeadLetter) -> tuple[object, ...]:
+    record, origin, is_sent_back = letter
+    place = _printable(origin.topic), origin.partition, origin.offset
+    reason = _printable(origin.reason) or None
+    key, value = _beginning(record.key), _beginning(record.value)
+    time = timestamp_text(record.timestamp)
+    return (time, *place, origin.delivery_count, reason, key, value, "yes" if is_sent_back else None)
+
+
+def _beginning(data: bytes | None) -> str | None:
+    if data is None:
+        return None
+    text = _printable(data[: 4 * _TEXT_LENGTH_MAX + 4].decode(errors="backslashreplace"))
+    return text if len(text) <= _TEXT_LENGTH_MAX else f"{text[: _TEXT_LENGTH_MAX - 3]}..."
+
+
+def _printable(text: str) -> str:
+    """Makes untrusted text safe to print: it must not control the terminal."""
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+
+
+def _document(letter: DeadLetter) -> dict[str, Any]:
+    record = json.loads(json_line(letter.record))
+    return {**letter.origin._asdict(), "is_sent_back": letter.is_sent_back, "record": record}

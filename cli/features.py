@@ -1,0 +1,74 @@
+"""`klamm features ...`: the version of the metadata."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from ..client.structs import UpgradeType
+from ..proto.group_features import group_feature_levels
+from .commands import command_group
+from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, print_json, print_table, say
+
+commands = command_group()
+
+
+@commands.command("describe")
+@client_errors()
+def describe(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """Show the level of each feature, and the newest one."""
+    with connected_admin(bootstrap_servers) as admin:
+        cluster = admin.describe_cluster()
+    now, newest = cluster.metadata_version, cluster.metadata_version_max
+    columns, of_newest = ("feature", "finalized", "newest"), group_feature_levels(newest)
+    rows = [("metadata.version", now, newest)]
+    rows += [(name, level, of_newest[name]) for name, level in group_feature_levels(now).items()]
+    if as_json:
+        print_json([dict(zip(columns, row, strict=True)) for row in rows])
+        return
+    print_table(columns, rows)
+    if now < newest:
+        say("After all nodes have the new version of Klamm, and it works well, run: klamm features upgrade")
+
+
+@commands.command("upgrade")
+@client_errors()
+def upgrade(
+    metadata_version: Annotated[
+        int | None, typer.Option("--metadata-version", min=1, help="Default: the newest one.")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it is possible.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Raise the version of the metadata after an upgrade.
+
+    This switches on what is new. The version of Klamm from before the upgrade can then not take part any more. So far,
+    no downgrade can take this back.
+    """
+    with connected_admin(bootstrap_servers) as admin:
+        wanted = admin.describe_cluster().metadata_version_max if metadata_version is None else metadata_version
+        admin.update_features(wanted, validate_only=dry_run)
+    say(f"metadata.version can be raised to {wanted}." if dry_run else f"metadata.version is {wanted} now.")
+
+
+@commands.command("downgrade")
+@client_errors()
+def downgrade(
+    metadata_version: Annotated[int, typer.Option("--metadata-version", min=1, help="The lower version.")],
+    unsafe: Annotated[
+        bool, typer.Option("--unsafe", help="Also if metadata would be lost. No version of Klamm can do this yet.")
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it is possible.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Lower the version of the metadata, if nothing is lost.
+
+    As with kafka-features, that is possible only between versions with the same format of the metadata. So far, each
+    version has changed it, so the controllers refuse.
+    """
+    kind = UpgradeType.UNSAFE_DOWNGRADE if unsafe else UpgradeType.SAFE_DOWNGRADE
+    with connected_admin(bootstrap_servers) as admin:
+        admin.update_features(metadata_version, validate_only=dry_run, upgrade_type=kind)
+    is_now = f"metadata.version is {metadata_version} now."
+    say(f"metadata.version can be lowered to {metadata_version}." if dry_run else is_now)

@@ -1,0 +1,333 @@
+"""`klamm produce`, which writes each line as one record."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, cast
+from uuid import uuid4
+
+import typer
+
+from ..client.operations.archive.schema_log import SCHEMAS_TOPIC, is_bound_to_offset
+from ..client.operations.record_json import NewRecord, parse_json_line
+from ..client.operations.wording import count_of, did_you_mean
+from ..proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, UnknownTopicOrPartitionError
+from ..schemas.sandbox import BlockingSandbox
+from ..schemas.wire_format import Part
+from .arguments import Topic
+from .chosen_registry import RegistryUrl, known_registry, required_registry
+from .file_progress import FileProgress
+from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
+from .terminal.output import (
+    BootstrapServers,
+    client_errors,
+    connected_admin,
+    parse_pairs,
+    reachable_servers,
+    say,
+)
+
+if TYPE_CHECKING:
+    from ..client.arguments import Acks, Compression
+    from ..client.producer import Producer
+
+_TOPIC_WAIT_MS = 3000
+_BUFFER_BYTES = 32 * 1024 * 1024
+_TRANSACTION_TIMEOUT_MS = 300_000
+"""For all lines. If the command is paused or its machine fails, readers of committed records wait for this long."""
+
+
+class _Outcome:
+    """Counts written and failed records. Its methods run in the producer's thread."""
+
+    def __init__(self) -> None:
+        self.written = 0
+        self.failed = 0
+        self.first_failure: tuple[int, str] | None = None  # the number of its line, and the error
+
+    def on_success(self, _: Any) -> None:
+        self.written += 1
+
+    def on_failure(self, line_number: int, error: KafkaError) -> None:
+        self.failed += 1
+        failure = (line_number, str(error))
+        self.first_failure = min(self.first_failure or failure, failure)
+
+
+class _SayOnStderr(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        say(record.getMessage(), sys.stderr)
+
+
+@contextmanager
+def _explained_delays() -> Iterator[None]:
+    """Says on standard error why records wait."""
+    from ..client.produce.delays import logger  # here, like the producer
+
+    handler, level = _SayOnStderr(), logger.level
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
+        logger.removeHandler(handler)
+
+
+class _LineError(KafkaError):
+    """A line is no record, or the producer has refused it. The lines after it are not read."""
+
+
+@client_errors()
+def produce(
+    context: typer.Context,
+    topic: Topic,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--file",
+            "-f",
+            exists=True,
+            dir_okay=False,
+            readable=True,
+            help="Read from this file. Default: standard input.",
+        ),
+    ] = None,
+    key_separator: Annotated[
+        str | None,
+        typer.Option(
+            "--key-separator", "-k", help="The text between key and value in each line. Default: records have no key."
+        ),
+    ] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Add a header to every record. Can be repeated."),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Send all records to this partition.")
+    ] = None,
+    keep_partitions: Annotated[
+        bool,
+        typer.Option(
+            "--keep-partitions",
+            help="With --json: send each record to the partition that its line names. Default: choose by the key.",
+        ),
+    ] = False,
+    compression: Annotated[str, typer.Option("--compression", "-z", help="none, gzip, snappy, lz4 or zstd.")] = "none",
+    acks: Annotated[
+        str,
+        typer.Option(
+            "--acks",
+            help="Which replicas must have a record before it counts as written: all in-sync ones (all), the leader "
+            "(1) or none (0).",
+        ),
+    ] = "all",
+    transactional: Annotated[
+        bool,
+        typer.Option(
+            "--transactional",
+            help="Write all lines in one transaction: consumers with isolation level read_committed see all of them or "
+            "none.",
+        ),
+    ] = False,
+    max_record_bytes: Annotated[
+        int, typer.Option("--max-record-bytes", min=1, help="The largest record. The topic must allow it, too.")
+    ] = 1024 * 1024,
+    value_schema: ValueSchema = None,
+    key_schema: KeySchema = None,
+    value_subject: ValueSubject = None,
+    key_subject: KeySubject = None,
+    value_message: ValueMessage = None,
+    key_message: KeyMessage = None,
+    raw: Annotated[bool, typer.Option("--raw", help="Do not encode, even if the topic has a schema.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Annotated[
+        bool,
+        typer.Option(
+            "--json",
+            help='Each line is a record as `klamm consume --json` prints it, such as {"key": "ann", "value": "paid"}. '
+            "Key, value, headers and timestamp are kept. A value of null is a tombstone.",
+        ),
+    ] = False,
+) -> None:
+    """Write the lines of a file or of standard input to a topic.
+
+    Each line is one record. At a line that is not valid, the command stops and tells its number.
+    If the topic has a schema in a known registry, lines are JSON, and are encoded with it.
+    """
+    from ..client.producer import Producer  # here, because it imports grpc
+
+    if keep_partitions and (partition is not None or not as_json):
+        raise typer.BadParameter("--keep-partitions requires --json, and cannot be used with --partition")
+    if transactional and acks not in ("all", "-1"):
+        raise typer.BadParameter("--transactional requires --acks all")
+    headers = tuple((name, value.encode()) for name, value in parse_pairs(header or [], "--header"))
+    parse = _line_parser(key_separator, as_json)
+    choices: dict[Part, Choice] = {
+        "key": Choice(key_schema, key_subject, key_message),
+        "value": Choice(value_schema, value_subject, value_message),
+    }
+    if any(choices["key"]) and key_separator is None and not as_json:
+        raise typer.BadParameter("a schema for keys requires --key-separator or --json")
+    if encoding := _encoding(context, registry_url, topic, choices, None if as_json else parse, raw=raw):
+        parse = encoding.parse
+
+    def record_of(line: bytes) -> NewRecord:
+        record = parse(line)
+        if topic == SCHEMAS_TOPIC and is_bound_to_offset(record.key):
+            raise ValueError(
+                "a registry ignores a copy of its record at another offset; move schemas with `klamm schemas export` "
+                "and `klamm schemas import`"
+            )
+        if keep_partitions and record.partition is None:
+            raise ValueError('the field "partition" is missing, which --keep-partitions needs')
+        chosen = record.partition if keep_partitions else partition
+        return NewRecord(record.key, record.value, record.headers + headers, record.timestamp_ms, chosen)
+
+    outcome = _Outcome()
+    bootstrap_servers = reachable_servers(bootstrap_servers)
+    producer = Producer(
+        bootstrap_servers=bootstrap_servers,
+        client_id="klamm-produce",
+        acks=cast("Acks", int(acks) if acks in ("0", "1") else acks),
+        compression_type=None if compression == "none" else cast("Compression", compression),
+        linger_ms=0 if sys.stdin.isatty() and file is None else 5,
+        batch_size=65536,
+        max_request_size=max_record_bytes,
+        buffer_memory=max(max_record_bytes, _BUFFER_BYTES),
+        max_block_ms=60_000,
+        # Nobody else has this id, so two commands can run at the same time.
+        transactional_id=f"klamm-produce-{uuid4()}" if transactional else None,
+        transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
+    )
+    with _explained_delays(), producer:
+        is_new = _create_if_missing(bootstrap_servers, producer, topic)
+        if file is None and sys.stdin.isatty():
+            print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)
+        source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
+        transaction: Any = _all_or_none(producer) if transactional else nullcontext()
+        try:
+            with transaction, source as stream, FileProgress(file) as advance:
+                lines = _lines(stream if encoding is None else encoding.lines(stream), advance)
+                _send_all(producer, topic, lines, record_of, outcome)
+        except _LineError as error:
+            if transactional:
+                raise
+            producer.flush()
+            _report(outcome, topic, is_new)
+            raise KafkaError(f"{error}; this line and those after it were not written") from None
+        producer.flush()
+    _report(outcome, topic, is_new)
+    if outcome.failed:
+        raise typer.Exit(1)
+
+
+def _encoding(
+    context: typer.Context,
+    url: str | None,
+    topic: str,
+    choices: dict[Part, Choice],
+    parse_text: Callable[[bytes], NewRecord] | None,
+    *,
+    raw: bool,
+) -> Encoding | None:
+    is_asked_for = any(map(any, choices.values()))
+    if raw and is_asked_for:
+        raise typer.BadParameter("--raw cannot be used with an option for schemas")
+    registry = None if raw else required_registry(context, url) if is_asked_for else known_registry(context, url)
+    if registry is None:
+        return None
+    return Encoding(registry, context.with_resource(BlockingSandbox()), topic, choices, parse_text)
+
+
+def _line_parser(key_separator: str | None, as_json: bool) -> Callable[[bytes], NewRecord]:
+    """:raises typer.BadParameter: the separator cannot be used"""
+    if key_separator is None:
+        return parse_json_line if as_json else partial(NewRecord, None)
+    if as_json:
+        raise typer.BadParameter("--key-separator and --json cannot be used together")
+    if not key_separator:
+        raise typer.BadParameter("the separator cannot be empty", param_hint="--key-separator")
+    return partial(_split, _unescaped(key_separator))
+
+
+def _send_all(
+    producer: Producer, topic: str, lines: Iterable[bytes], record_of: Callable[[bytes], NewRecord], outcome: _Outcome
+) -> None:
+    """:raises _LineError: at the first line that cannot be sent"""
+    for number, line in enumerate(lines, start=1):
+        try:
+            key, value, headers, timestamp_ms, partition = record_of(line)
+            future = producer.send(topic, value, key, list(headers) or None, partition, timestamp_ms)
+        except MessageSizeTooLargeError:
+            raise _LineError(f"line {number}: the record is larger than --max-record-bytes allows") from None
+        except (ValueError, KafkaError) as error:
+            raise _LineError(f"line {number}: {error}") from None
+        future.add_callback(outcome.on_success).add_errback(partial(outcome.on_failure, number))
+
+
+@contextmanager
+def _all_or_none(producer: Producer) -> Iterator[None]:
+    """A transaction whose errors say that nothing was written, unless that is unknown."""
+    try:
+        with producer.transaction():
+            yield
+    except KafkaTimeoutError:
+        raise
+    except KafkaError as error:
+        error.args = (f"{error}; no line was written",)
+        raise
+
+
+def _unescaped(text: str) -> bytes:
+    """Replaces escapes such as \\t. :raises typer.BadParameter: an escape is incomplete"""
+    try:
+        return text.encode("latin-1", "backslashreplace").decode("unicode_escape").encode()
+    except UnicodeError:
+        message = f"{text!r} has an invalid escape; use \\t for a tab and \\\\ for a backslash"
+        raise typer.BadParameter(message, param_hint="--key-separator") from None
+
+
+def _create_if_missing(bootstrap_servers: str | None, producer: Producer, topic: str) -> bool:
+    """Returns True if the cluster has created the topic now. If it does not create topics, this fails at once and not
+    only after `max_block_ms`.
+    """
+    with connected_admin(bootstrap_servers) as admin:
+        try:
+            admin.describe_topics([topic])
+            return False
+        except UnknownTopicOrPartitionError:
+            hint = did_you_mean(topic, admin.list_topics())
+    try:
+        producer.partitions_for(topic, timeout_ms=_TOPIC_WAIT_MS)  # the cluster may create the topic on first use
+    except KafkaTimeoutError:
+        raise UnknownTopicOrPartitionError(
+            f"topic {topic!r} does not exist{hint}; create it with: klamm topics create {topic}"
+        ) from None
+    return True
+
+
+def _lines(stream: Iterable[bytes], advance: Callable[[int], None]) -> Iterator[bytes]:
+    for line in stream:
+        yield line.removesuffix(b"\n").removesuffix(b"\r")
+        advance(len(line))
+
+
+def _split(separator: bytes, line: bytes) -> NewRecord:
+    key, found, value = line.partition(separator)
+    if not found:
+        raise ValueError(f"it does not contain the key separator {separator.decode(errors='replace')!r}")
+    return NewRecord(key, value)
+
+
+def _report(outcome: _Outcome, topic: str, is_new: bool) -> None:
+    print(f"Wrote {count_of(outcome.written, 'record')} to {topic}{' (new topic)' * is_new}.", file=sys.stderr)
+    if outcome.first_failure is not None:
+        number, error = outcome.first_failure
+        say(f"klamm: {count_of(outcome.failed, 'record')} failed, the first in line {number}: {error}", sys.stderr)

@@ -1,0 +1,128 @@
+"""`klamm profile ...`: names for clusters, each with its address, TLS and login."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, check_security
+from ..deploy.machine.errors import DeployError
+from ..schemas.registry_client import parse_urls
+from .arguments import reading_option
+from .commands import command_group
+from .profile_files import (
+    LOCAL,
+    REGISTRY_KEY,
+    create_profile,
+    current_profile,
+    delete_profile,
+    load_profile,
+    profile_names,
+    set_current_profile,
+)
+from .terminal.output import Json, client_errors, describe_os_error, print_json, print_table, say
+from .users import read_password
+
+commands = command_group()
+
+
+def _file(help_text: str) -> Any:
+    return typer.Option(exists=True, dir_okay=False, metavar="FILE", help=help_text)
+
+
+@commands.command("create")
+@client_errors()
+def create(
+    name: Annotated[str, typer.Argument(help="A name for the profile, such as production.")],
+    servers: Annotated[
+        str,
+        typer.Option(
+            "--bootstrap-servers", "--bootstrap-server", metavar="HOST:PORT,...", help="The gRPC addresses of brokers."
+        ),
+    ],
+    tls: Annotated[bool, typer.Option("--tls", help="Use TLS. The three files below imply it.")] = False,
+    ca_file: Annotated[Path | None, _file("The certificate authority. Default: those of the system.")] = None,
+    certificate_file: Annotated[Path | None, _file("Your own certificate.")] = None,
+    key_file: Annotated[Path | None, _file("Its private key, unless it is in the same file.")] = None,
+    user: Annotated[str | None, typer.Option(metavar="NAME", help="Log in as this user.")] = None,
+    password_file: Annotated[Path | None, _file("Has the password. Default: ask, or read standard input.")] = None,
+    mechanism: Annotated[str | None, typer.Option(help="SCRAM-SHA-512 (default), SCRAM-SHA-256 or PLAIN.")] = None,
+    registry: Annotated[
+        str | None,
+        typer.Option("--registry-url", metavar="URL,...", help="Its schema registry, with the same TLS and login."),
+    ] = None,
+) -> None:
+    """Give a name to a cluster and a login there.
+
+    The password is stored in a file that only you can read. The cluster need not be running.
+    """
+    from ..client.config import parse_bootstrap_servers  # here, because the help does not need the client
+
+    parse_bootstrap_servers(servers)
+    if user is None and (password_file or mechanism):
+        raise typer.BadParameter("say who logs in: use --user")
+    files = {"ssl_cafile": ca_file, "ssl_certfile": certificate_file, "ssl_keyfile": key_file}
+    settings = {key: str(path.absolute()) for key, path in files.items() if path is not None}
+    settings["security_protocol"] = ("" if user is None else "SASL_") + ("SSL" if tls or settings else "PLAINTEXT")
+    if user is not None:
+        settings |= {"sasl_plain_username": user, "sasl_plain_password": read_password(user, password_file)}
+    if mechanism is not None:
+        settings["sasl_mechanism"] = mechanism.upper()
+    os.environ.pop(FILE_VARIABLE, None)  # the check would fill in from it
+    check_security({**SECURITY_DEFAULTS, **settings})
+    if registry is not None:
+        with reading_option("--registry-url"):
+            settings[REGISTRY_KEY] = ",".join(parse_urls(registry))
+    created = create_profile(name, servers, settings)
+    say(f"Created profile {name} in {created.path}. Try it: klamm status --profile {name}")
+
+
+@commands.command("list")
+def list_profiles(as_json: Json = False) -> None:
+    """List the profiles."""
+    current = current_profile()
+    rows = [(name, _servers_of(name), name == current) for name in profile_names()]
+    if as_json:
+        print_json([dict(zip(("name", "bootstrap_servers", "is_current"), row, strict=True)) for row in rows])
+        return
+    rows.append((LOCAL, "the cluster in the current folder", current == LOCAL))
+    print_table(
+        ("profile", "cluster", "current"),
+        [(name, servers or "(damaged)", "yes" if is_current else None) for name, servers, is_current in rows],
+    )
+
+
+def _servers_of(name: str) -> str | None:
+    """None for a damaged file, which must not hide the other profiles."""
+    try:
+        return load_profile(name).bootstrap_servers
+    except (DeployError, OSError) as error:
+        say(f"klamm: {describe_os_error(error) if isinstance(error, OSError) else error}", sys.stderr)
+        return None
+
+
+@commands.command("use")
+def use(name: Annotated[str, typer.Argument(help="The name of the profile.")]) -> None:
+    """Use this profile when a command names no cluster."""
+    if name != LOCAL:
+        load_profile(name)
+    set_current_profile(name)
+    say(f"The current profile is {name}. To have none again: klamm profile unset")
+
+
+@commands.command("unset")
+def unset() -> None:
+    """Have no current profile. The profiles stay."""
+    set_current_profile(None)
+    say("There is no current profile.")
+
+
+@commands.command("delete")
+def delete(name: Annotated[str, typer.Argument(help="The name of the profile.")]) -> None:
+    """Forget a profile. Its cluster stays as it is."""
+    delete_profile(name)
+    say(f"Deleted profile {name}.")

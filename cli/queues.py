@@ -1,0 +1,209 @@
+"""`klamm queues ...`: share groups as queues of jobs. Their dead letters are in `dead_letters.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from ..client.operations import offset_reset, queues
+from ..client.operations.queues import attempts_text, backlog_of
+from ..client.operations.units import parse_duration_ms, shown_value
+from ..client.operations.wording import count_of
+from ..client.structs import GroupDescription
+from ..proto.identifiers import TopicPartition
+from . import dead_letters
+from .commands import command_group
+from .completion import complete_queue, complete_topic
+from .dead_letters import Queue, queue_names
+from .groups import group_document, print_members, reset_command
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    parse_pairs,
+    print_json,
+    print_table,
+    say,
+    suggesting,
+    without_empty_columns,
+)
+
+if TYPE_CHECKING:
+    from ..client.admin import Admin
+    from ..client.admin.share_structs import ShareOffsets
+
+commands = command_group()
+
+_COUNTS: Final = ("lag", "waiting", "in work", "delayed", "archiving")
+
+
+@commands.command("list")
+@client_errors()
+def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List the queues, and how many jobs they have."""
+    with connected_admin(bootstrap_servers) as admin:
+        groups = admin.describe_share_groups(queue_names(admin)).values()
+        found = [(group, backlog_of(admin.list_share_group_offsets(group.group_id).values())) for group in groups]
+    if as_json:
+        print_json([{"group_id": g.group_id, "members": len(g.members), **backlog._asdict()} for g, backlog in found])
+        return
+    if not found:
+        say("There are no queues. One is there when its first worker joins, or after: klamm queues setup NAME -t TOPIC")
+        return
+    print_table(("queue", "members", *_COUNTS), [(g.group_id, len(g.members), *backlog[:5]) for g, backlog in found])
+    for group, backlog in found:
+        _print_problems(group.group_id, backlog)
+
+
+@commands.command("describe")
+@client_errors()
+def describe_queues(
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[QUEUES]...", help="The queues to show. Default: all.", autocompletion=complete_queue),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the jobs in each partition, and the members."""
+    with connected_admin(bootstrap_servers) as admin, suggesting(names or (), lambda: _all_groups(admin)):
+        groups = admin.describe_share_groups(names or queue_names(admin)).values()
+        found = [(group, dict(sorted(admin.list_share_group_offsets(group.group_id).items()))) for group in groups]
+    if as_json:
+        print_json([_document(group, offsets) for group, offsets in found])
+        return
+    if not found:
+        print("There are no queues.")
+    for group, offsets in found:
+        print(f"queue {group.group_id}   {group.state}   {count_of(len(group.members), 'member')}")
+        _print_partitions(offsets)
+        if group.members:
+            print_members(group)
+        _print_problems(group.group_id, backlog_of(offsets.values()))
+
+
+def _duration(name: str, text: str) -> Any:
+    return typer.Option(name, metavar="DURATION", help=text)
+
+
+@commands.command("setup")
+@client_errors()
+def set_up(
+    queue: Queue,
+    topics: Annotated[
+        list[str] | None,
+        typer.Option("--topic", "-t", help="A topic with its jobs. Can be repeated.", autocompletion=complete_topic),
+    ] = None,
+    start: Annotated[
+        str | None, typer.Option("--start", help="Where to begin in a new topic: earliest or latest.")
+    ] = None,
+    attempts: Annotated[int | None, typer.Option("--attempts", help="The most attempts that a job gets.")] = None,
+    lock: Annotated[str | None, _duration("--lock", "How long a worker may hold a job without renewing it.")] = None,
+    backoff: Annotated[str | None, _duration("--backoff", "The pause after the first attempt. It doubles.")] = None,
+    max_backoff: Annotated[str | None, _duration("--max-backoff", "The longest pause.")] = None,
+    dead_letter_topic: Annotated[
+        str | None,
+        typer.Option("--dead-letter-topic", metavar="TOPIC", help='The topic for dead letters; "" for none.'),
+    ] = None,
+    config: Annotated[
+        list[str] | None,
+        typer.Option("--config", "-c", metavar="KEY=VALUE", help="Any other setting of the group. Can be repeated."),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Set up a queue, or change its settings.
+
+    A new queue begins at the earliest record, and copies its dead letters to the topic dlq.NAME, which is created.
+    """
+    given = {
+        queues.START: start,
+        queues.ATTEMPTS: attempts,
+        queues.LOCK: _milliseconds(lock, "--lock"),
+        queues.BACKOFF: _milliseconds(backoff, "--backoff"),
+        queues.BACKOFF_MAX: _milliseconds(max_backoff, "--max-backoff"),
+        queues.DEAD_LETTER_TOPIC: dead_letter_topic,
+    }
+    settings = dict(parse_pairs(config or (), "--config"))
+    settings |= {name: str(value) for name, value in given.items() if value is not None}
+    with connected_admin(bootstrap_servers) as admin, suggesting(topics or (), admin.list_topics):
+        values = queues.set_up_queue(admin, queue, topics or (), settings)
+    if as_json:
+        print_json({"group_id": queue, "settings": values})
+    else:
+        rows = [(name, shown_value(name, value) or None) for name, value in values.items()]
+        print_table(("setting", "value"), rows, title=f"queue {queue}")
+
+
+commands.command("dead-letters")(dead_letters.show)
+commands.command("send-back")(dead_letters.send_back)
+commands.command(
+    "reset",
+    help="""Change where a queue begins.
+
+    All jobs from there on count as new, also those that are done. The queue must have no members. Without --execute it
+    only shows the new offsets.""",
+)(reset_command(offset_reset.reset_start_offsets))
+
+
+@commands.command("delete")
+@client_errors()
+def delete_queues(
+    names: Annotated[
+        list[str], typer.Argument(metavar="QUEUES...", help="The queues to delete.", autocompletion=complete_queue)
+    ],
+    yes: Yes = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Delete queues without members.
+
+    They forget which jobs are done. Their settings and all topics stay.
+    """
+    what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
+    with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
+        confirm(f"Delete {what}", bootstrap_servers, yes=yes)
+        admin.delete_share_groups(names)
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+
+
+def _milliseconds(text: str | None, option: str) -> int | None:
+    try:
+        return None if text is None else parse_duration_ms(text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint=option) from None
+
+
+def _all_groups(admin: Admin) -> list[str]:
+    """A group of another type has an error of its own."""
+    return [group.group_id for group in admin.list_consumer_groups()]
+
+
+def _print_partitions(offsets: Mapping[TopicPartition, ShareOffsets]) -> None:
+    def counts(each: ShareOffsets) -> tuple[int | None, ...]:
+        known = each.lag, each.waiting, each.in_work, each.delayed, each.archiving
+        return (None,) * len(known) if each.lag is None else known
+
+    columns = ("topic", "partition", "start offset", *_COUNTS, "attempts")
+    rows = [(*name, each.start_offset, *counts(each), attempts_text(each.attempts)) for name, each in offsets.items()]
+    if rows:
+        print_table(*without_empty_columns(columns, rows, ("attempts",)))
+    else:
+        print("It reads no topic yet.")
+
+
+def _print_problems(queue: str, backlog: queues.Backlog) -> None:
+    for problem in backlog.problems:
+        say(f"Dead letters of {queue} cannot be written, so their jobs are kept: {problem}")
+    if backlog.unknown:
+        say(f"The jobs of {queue} in {count_of(backlog.unknown, 'partition')} are not known: no leader has answered.")
+
+
+def _document(group: GroupDescription, offsets: Mapping[TopicPartition, ShareOffsets]) -> dict[str, Any]:
+    partitions = [{**name._asdict(), **each._asdict()} for name, each in offsets.items()]
+    return {**group_document(group), "partitions": partitions}

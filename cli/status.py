@@ -1,0 +1,93 @@
+"""`klamm status`: the state of the cluster in this folder, or of any other one, as tables and as an exit code."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ..client.operations.status.cluster_status import ClusterStatus, wait_until_healthy
+from ..deploy.machine.errors import DeployError
+from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
+from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..schemas.registry_client import RegistryClient
+from .chosen_cluster import remote_servers
+from .chosen_registry import known_registry
+from .folder import FOLDER, Folder
+from .terminal.output import PROFILE, Json, Servers, client_errors, reachable_servers, say
+
+
+def status(
+    context: typer.Context,
+    bootstrap_servers: Servers = None,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until all is well.")] = False,
+    timeout: Annotated[
+        float, typer.Option("--timeout", min=0, metavar="SECONDS", help="With --wait: give up after this time.")
+    ] = 60,
+    folder: Folder = FOLDER,
+    as_json: Json = False,
+) -> None:
+    """Show the state of controllers, brokers and topics. The exit code is 0 if all is well, and otherwise 1."""
+    if folder != FOLDER and (bootstrap_servers is not None or context.meta.get(PROFILE)):
+        raise typer.BadParameter("--folder names a cluster, so it cannot be used with --profile or --bootstrap-servers")
+    servers = remote_servers(bootstrap_servers, context.meta.get(PROFILE)) if folder == FOLDER else None
+    if servers is None:
+        ask = _local(folder)
+    else:
+        ask = _with_registry(_remote(servers), known_registry(context, None, REGISTRY_TIMEOUT_S))
+    with client_errors():
+        found = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
+        _show(found, as_json)
+
+
+def _local(folder: Path) -> Callable[[], ClusterStatus]:
+    if not exists(folder):
+        raise DeployError(f"{no_cluster(folder)}, or name a broker of another one with --bootstrap-servers")
+    return lambda: StandingCluster.load(folder).status()
+
+
+def _with_registry(ask: Callable[[], ClusterStatus], registry: RegistryClient | None) -> Callable[[], ClusterStatus]:
+    return ask if registry is None else lambda: replace(ask(), registry_problems=tuple(registry.problems()))
+
+
+def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
+    from ..client.operations.status.remote import remote_status  # imported here, because it imports grpc
+
+    servers: list[str | None] = []
+
+    def ask() -> ClusterStatus:
+        if not servers:
+            servers.append(reachable_servers(bootstrap_servers))
+        return remote_status(servers[0] or bootstrap_servers)
+
+    return ask
+
+
+def _say_waiting(problems: list[str]) -> None:
+    say(f"Waiting: {', '.join(problem.rstrip('.') for problem in problems)}", sys.stderr)
+
+
+def _show(found: ClusterStatus, as_json: bool) -> None:
+    """Prints the state. :raises DeployError: not all is well"""
+    from .terminal.tables import print_status
+
+    if as_json:
+        print(json.dumps(found.to_json(), indent=2))
+    else:
+        print_status(found)
+    if len(found.nodes_down) == len(found.nodes):
+        raise DeployError("the cluster is not running; start it with `klamm up`")
+    if not found.healthy:
+        raise DeployError(f"the cluster is not healthy:{_listed(found.problems)}")
+    if not as_json:
+        print("The cluster is healthy.")
+
+
+def _listed(problems: list[str]) -> str:
+    """Returns one problem on the same line, and several on lines of their own."""
+    return f" {problems[0]}" if len(problems) == 1 else "".join(f"\n  {problem}" for problem in problems)

@@ -1,0 +1,272 @@
+"""Shared by all commands: common options, output as tables or JSON, and errors without a stack trace."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import shutil
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from textwrap import wrap
+from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
+
+import typer
+
+from ...client.operations.wording import did_you_mean
+from ...proto.errors import (
+    ErrorCode,
+    GroupIdNotFoundError,
+    KafkaConfigurationError,
+    KafkaError,
+    NodeNotReadyError,
+    UnknownTopicOrPartitionError,
+)
+from .suggestions import with_cluster
+
+if TYPE_CHECKING:
+    from ...client.admin import Admin
+
+
+SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
+PROFILE: Final = "profile"
+"""The key of the option --profile in `context.meta`."""
+GIVEN_SERVERS: Final = "given_servers"
+"""The same for --bootstrap-servers as the user has typed it."""
+
+
+def servers_of(context: typer.Context, servers: str | None) -> str | None:
+    """Returns the servers that a command should use. The caller of the app can set context.obj to a function that
+    chooses them, and takes the values of --bootstrap-servers and --profile.
+    """
+    context.meta[GIVEN_SERVERS] = servers
+    if not callable(context.obj):
+        return servers or os.environ.get(SERVERS_VARIABLE) or None
+    chosen: str | None = context.obj(servers, context.meta.get(PROFILE))
+    return chosen
+
+
+def _chosen(context: typer.Context, servers: str | None) -> str | None:
+    return servers if context.resilient_parsing else servers_of(context, servers)
+
+
+def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
+    """Returns the option of all commands that connect to a cluster. Kafka's tools know it without the last letter."""
+    return typer.Option(
+        "--bootstrap-servers",
+        "--bootstrap-server",
+        metavar="HOST:PORT,...",
+        callback=callback,
+        help="The gRPC addresses of some brokers. Or use --profile NAME. Default: the cluster in .klamm, in "
+        f"{SERVERS_VARIABLE} or of the current profile.",
+    )
+
+
+BootstrapServers = Annotated[str | None, _servers_option(_chosen)]
+Servers = Annotated[str | None, _servers_option()]
+"""The same option for commands that can also work without a connection."""
+Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask on a terminal.")]
+
+_REQUEST_TIMEOUT_MS = 10_000
+_GRPC_PORT = 9192
+_WHICH_PORT = f"Name the gRPC port of a broker, which is {_GRPC_PORT} unless it was changed."
+_COMMAND = re.compile(r"`[^`]*`|(?<=: )klamm [a-z].*$", re.MULTILINE)
+_OUT_OF_RANGE = "Value out of range: "  # what protobuf says
+_KEPT_SPACE = "\N{NO-BREAK SPACE}"
+
+
+@contextmanager
+def client_errors() -> Iterator[None]:
+    """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage."""
+    logging.getLogger("klamm").addHandler(logging.NullHandler())  # the command prints the error itself
+    logging.getLogger("klamm").propagate = False
+    try:
+        yield
+    except KafkaConfigurationError as error:
+        fail(str(error), code=2)
+    except KafkaError as error:
+        is_late = error.error_code is ErrorCode.REQUEST_TIMED_OUT
+        fail(f"{error}. To see whether the cluster is well, run: klamm status" if is_late else str(error))
+    except UnicodeError:  # its message would show a part of the text, which may be a password
+        fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
+    except ValueError as error:
+        number = str(error).removeprefix(_OUT_OF_RANGE)
+        if number == str(error):
+            raise
+        fail(f"the number {number} is too large", code=2)
+    except BrokenPipeError:
+        # The reader of our output has gone (`klamm consume | head`), so nothing may be written at exit either.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        raise typer.Exit(0) from None
+    except OSError as error:
+        fail(describe_os_error(error))
+
+
+def describe_os_error(error: OSError) -> str:
+    """Returns "FILE: No such file or directory" instead of "[Errno 2] ..."."""
+    return f"{error.filename}: {error.strerror}" if error.filename else str(error)
+
+
+def fail(message: str, *, code: int = 1) -> None:
+    """Prints the message on standard error and ends the command. :raises typer.Exit: always"""
+    say(f"klamm: {message}", sys.stderr)
+    raise typer.Exit(code)
+
+
+def cluster_at(bootstrap_servers: str | None) -> str:
+    """Names a cluster in a sentence. Whatever deletes does that, in its question and in its result."""
+    from ...client.config import DEFAULT_BOOTSTRAP_SERVERS
+
+    return f"the cluster at {bootstrap_servers or DEFAULT_BOOTSTRAP_SERVERS}"
+
+
+def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: Iterable[object] = ()) -> None:
+    """On a terminal, asks whether to do what cannot be undone, unless `yes`. Scripts are not asked.
+
+    :param action: such as "Delete topic orders"
+    :param details: lines to show before the question
+    :raises typer.Abort: the answer is no
+    """
+    if not yes and is_interactive():
+        for line in details:
+            say(str(line), sys.stderr)
+        typer.confirm(f"{action} on {cluster_at(bootstrap_servers)}?", abort=True, err=True)
+
+
+def is_interactive() -> bool:
+    """True if somebody can answer a question."""
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
+def say(text: str, stream: TextIO | None = None) -> None:
+    """Prints sentences, by default on standard output. On a terminal, lines break between words, but not inside a
+    command that a user may want to copy. A command is at the end, or in backticks. It gets the options with which
+    the user has named the cluster.
+    """
+    stream, text = stream or sys.stdout, with_cluster(text)
+    if stream.isatty():
+        width = shutil.get_terminal_size().columns
+        lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).splitlines()
+        text = "\n".join(line if len(line) <= width else _broken(line, width) for line in lines)
+        text = text.replace(_KEPT_SPACE, " ")
+    print(text, file=stream)
+
+
+def _broken(line: str, width: int) -> str:
+    return "\n".join(wrap(line, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
+
+
+@contextmanager
+def connected_admin(bootstrap_servers: str | None) -> Iterator[Admin]:
+    """An admin client. :raises NodeNotReadyError: no broker answers; at once, not after a timeout"""
+    admin, _ = _connect(bootstrap_servers)
+    with admin:
+        yield admin
+
+
+def reachable_servers(bootstrap_servers: str | None) -> str | None:
+    """Returns the same servers, or their gRPC addresses if the user has given those for Kafka clients.
+
+    :raises NodeNotReadyError: no broker answers; at once, not after a timeout
+    """
+    admin, servers = _connect(bootstrap_servers)
+    admin.close()
+    return servers
+
+
+def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
+    from ...client.admin import Admin
+
+    def connect(servers: str | None) -> Admin:
+        admin = Admin(bootstrap_servers=servers, client_id="klamm-cli", request_timeout_ms=_REQUEST_TIMEOUT_MS)
+        try:
+            admin.check_connection()
+        except BaseException:
+            admin.close()
+            raise
+        return admin
+
+    try:
+        return connect(bootstrap_servers), bootstrap_servers
+    except NodeNotReadyError as error:
+        from ...client.network.kafka_port import grpc_servers
+
+        found = None if bootstrap_servers is None else grpc_servers(bootstrap_servers)
+        if found is None:
+            raise NodeNotReadyError(_with_advice(str(error), bootstrap_servers)) from None
+    say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {found}", sys.stderr)
+    return connect(found), found
+
+
+def _with_advice(message: str, bootstrap_servers: str | None) -> str:
+    """Turns the SDK's message that no broker responds into one for users of the command."""
+    from ...client.config import parse_bootstrap_servers
+    from ...client.network.cluster_client import SET_TLS
+
+    servers = bootstrap_servers or "HOST:PORT"
+    create = f"klamm profile create NAME --bootstrap-servers {servers} --ca-file FILE --user USER"
+    message = message.replace(SET_TLS, f"create a profile with `{create}`, and use --profile NAME")
+    if bootstrap_servers is None or all(address.port == _GRPC_PORT for address in parse_bootstrap_servers(servers)):
+        return message
+    return f"{message.rstrip('.!')}. {_WHICH_PORT}"
+
+
+@contextmanager
+def suggesting(names: Iterable[str], known: Callable[[], Iterable[str]]) -> Iterator[None]:
+    """Names the topic or group that does not exist, and a similar one that does. `known` returns all names."""
+    try:
+        yield
+    except (UnknownTopicOrPartitionError, GroupIdNotFoundError) as error:
+        existing = set(known())
+        for name in names:
+            if name not in existing:
+                what = "group" if isinstance(error, GroupIdNotFoundError) else "topic"
+                raise type(error)(f"{what} {name!r} does not exist{did_you_mean(name, existing)}") from None
+        raise
+
+
+def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
+    """Reads "KEY=VALUE" texts. :raises typer.BadParameter: one has another form"""
+    found = []
+    for pair in pairs:
+        key, separator, value = pair.partition("=")
+        if not separator or not key:
+            raise typer.BadParameter(f"{pair!r} must have the form KEY=VALUE", param_hint=option)
+        found.append((key, value))
+    return found
+
+
+def print_json(content: Any) -> None:
+    """Prints one JSON document on standard output."""
+    print(json.dumps(content, indent=2, default=str))
+
+
+def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, title: str | None = None) -> None:
+    """Prints a table that fits the width of the terminal, with a dash for None. See `table.py`."""
+    from rich.console import Console
+    from rich.text import Text
+
+    from .table import lay_out_table
+
+    console = Console(highlight=False)
+    table = lay_out_table(columns, rows, terminal_width())
+    for line in (title, *table.header) if title is not None else table.header:
+        console.print(Text(line, "bold"), soft_wrap=True)
+    console.print(Text(table.rule, "dim"), soft_wrap=True)
+    print(*table.body, sep="\n", end="\n\n")
+
+
+def terminal_width() -> int | None:
+    """Returns the width of the terminal, or None if standard output is not one."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def without_empty_columns(
+    columns: Sequence[str], rows: Sequence[Sequence[object]], optional: Collection[str]
+) -> tuple[list[str], list[list[object]]]:
+    """Removes those of the optional columns that have no value in any row."""
+    kept = [at for at, name in enumerate(columns) if name not in optional or any(row[at] is not None for row in rows)]
+    return [columns[at] for at in kept], [[row[at] for at in kept] for row in rows]

@@ -1,0 +1,308 @@
+"""`klamm topics ...`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from ..client.consume.positions import EARLIEST, LATEST
+from ..client.operations.offsets import offsets_by_time
+from ..client.operations.partitions import name_of
+from ..client.operations.status.health import is_under_replicated
+from ..client.operations.status.problems import line_of, of_topic
+from ..client.operations.status.topic_state import topic_state
+from ..client.operations.units import shown_value
+from ..client.operations.wording import count_of, id_list
+from ..client.structs import (
+    ConfigEntry,
+    ConfigResource,
+    ConfigResourceType,
+    NewPartitions,
+    NewTopic,
+    PartitionInfo,
+    Problem,
+    ProblemList,
+    TopicInfo,
+)
+from ..proto.errors import KafkaError, TopicAlreadyExistsError
+from .arguments import Topic, plain_settings
+from .commands import command_group
+from .completion import complete_topic
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    parse_pairs,
+    print_json,
+    print_table,
+    say,
+    suggesting,
+    without_empty_columns,
+)
+from .trim import trim_topic
+
+if TYPE_CHECKING:
+    from ..client.admin import Admin
+
+commands = command_group()
+
+_RARE: Final = ("offline", "adding", "removing", "elr")
+"""Columns that are empty for a healthy topic, and then left out."""
+
+Configs = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--config",
+        metavar="KEY=VALUE",
+        help="A topic setting. Can be repeated. Durations and sizes can have units: retention.ms=7d, "
+        "retention.bytes=1GB.",
+    ),
+]
+
+
+@commands.command("create")
+@client_errors()
+def create_topic(
+    name: Annotated[str, typer.Argument(help="The name of the new topic.")],
+    partitions: Annotated[
+        int | None,
+        typer.Option(
+            "--partitions", "-p", help="The number of partitions. Default: the cluster-wide default (num.partitions)."
+        ),
+    ] = None,
+    replication_factor: Annotated[
+        int | None,
+        typer.Option(
+            "--replication-factor",
+            "-r",
+            help="The number of replicas of each partition. Default: 3, or the number of brokers if there are fewer.",
+        ),
+    ] = None,
+    config: Configs = None,
+    if_not_exists: Annotated[bool, typer.Option("--if-not-exists", help="Do nothing if the topic exists.")] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Create a topic."""
+    topic = NewTopic(
+        name,
+        num_partitions=-1 if partitions is None else partitions,
+        replication_factor=-1 if replication_factor is None else replication_factor,
+        topic_configs=plain_settings(parse_pairs(config or [], "--config"), "--config"),
+    )
+    with connected_admin(bootstrap_servers) as admin:
+        try:
+            created = admin.create_topics([topic])[0]
+        except TopicAlreadyExistsError:
+            if not if_not_exists:
+                raise
+            if not as_json:
+                say(f"Topic {name} already exists.")
+            else:
+                print_json({"name": name, "created": False})
+            return
+    if as_json:
+        print_json({**created._asdict(), "created": True})
+    else:
+        say(
+            f"Created topic {name} with {count_of(created.num_partitions, 'partition')} and replication factor "
+            f"{created.replication_factor}."
+        )
+
+
+@commands.command("list")
+@client_errors()
+def list_topics(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List all topics."""
+    with connected_admin(bootstrap_servers) as admin:
+        topics = admin.describe_topics()
+        full, reported = _cluster_state(admin)
+    if as_json:
+        print_json([{"name": topic.name, "partitions": len(topic.partitions)} for topic in topics])
+        return
+    rows = [
+        (topic.name, len(topic.partitions), _replication_factor(topic), topic_state(topic, full, reported))
+        for topic in topics
+    ]
+    if rows:
+        print_table(("topic", "partitions", "replicas", "state"), rows)
+    else:
+        say("There are no topics. Create one with: klamm topics create NAME")
+
+
+@commands.command("describe")
+@client_errors()
+def describe_topics(
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The topics to show. Default: all.", autocompletion=complete_topic)
+    ] = None,
+    under_replicated: Annotated[
+        bool, typer.Option("--under-replicated-partitions", help="Show only partitions that lack an in-sync replica.")
+    ] = False,
+    unavailable: Annotated[
+        bool, typer.Option("--unavailable-partitions", help="Show only partitions that have no leader.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the partitions, leaders, replicas and settings of topics."""
+    with connected_admin(bootstrap_servers) as admin:
+        with suggesting(names or (), admin.list_topics):
+            topics = admin.describe_topics(names or None)
+        if under_replicated or unavailable:
+            found = (_with_problems(topic, under_replicated, unavailable) for topic in topics)
+            topics = [topic for topic in found if topic.partitions]
+        resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
+        configs = admin.describe_configs(resources) if resources else {}
+        full, reported = _cluster_state(admin)
+    if as_json:
+        print_json([_document(topic, configs[entry], reported) for topic, entry in zip(topics, resources, strict=True)])
+        return
+    if not topics:
+        print("There are no such partitions." if under_replicated or unavailable else "There are no topics.")
+    for topic, resource in zip(topics, resources, strict=True):
+        print(f"topic {topic.name}   {topic_state(topic, full, reported)}")
+        print(f"id: {topic.topic_id}")
+        set_here = [
+            f"{each.name}={shown_value(each.name, each.value)}" for each in configs[resource] if each.source == "TOPIC"
+        ]
+        print(f"settings: {', '.join(set_here) or 'all defaults'}")
+        columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
+        print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
+        if problems := _problems_of(topic, reported):
+            say("\n".join(map(line_of, problems)))
+            print()
+
+
+@commands.command("offsets")
+@client_errors()
+def topic_offsets(
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The topics to show. Default: all.", autocompletion=complete_topic)
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show the first and the next offset of partitions."""
+    with connected_admin(bootstrap_servers) as admin:
+        with suggesting(names or (), admin.list_topics):
+            topics = admin.describe_topics(names or None)
+        described = [partition for topic in topics for partition in topic.partitions]
+        partitions = [name_of(partition) for partition in described]
+        found = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described)
+    rows = [(*name, *(found.get(name, {}).get(at) for at in (EARLIEST, LATEST))) for name in partitions]
+    if as_json:
+        columns = ("topic", "partition", "log_start_offset", "log_end_offset")
+        print_json([dict(zip(columns, row, strict=True)) for row in rows])
+    elif rows:
+        print_table(("topic", "partition", "log start offset", "log end offset"), rows)
+    else:
+        print("There are no topics.")
+
+
+@commands.command("alter")
+@client_errors()
+def alter_topic(
+    name: Topic,
+    partitions: Annotated[
+        int | None, typer.Option("--partitions", "-p", help="The new number of partitions. It can only grow.")
+    ] = None,
+    config: Configs = None,
+    delete_config: Annotated[
+        list[str] | None,
+        typer.Option("--delete-config", metavar="KEY", help="Reset a setting to its default. Can be repeated."),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Add partitions to a topic, or change its settings."""
+    if partitions is None and not config and not delete_config:
+        raise typer.BadParameter("nothing to change; use --partitions, --config or --delete-config")
+    # Settings come first, because added partitions cannot be removed again.
+    changes: dict[str, str | None] = {
+        **plain_settings(parse_pairs(config or [], "--config"), "--config"),
+        **dict.fromkeys(delete_config or []),
+    }
+    with connected_admin(bootstrap_servers) as admin, suggesting([name], admin.list_topics):
+        if changes:
+            admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes)])
+        if partitions is not None:
+            admin.create_partitions({name: NewPartitions(partitions)})
+    say(f"Changed topic {name}.")
+
+
+commands.command("trim")(trim_topic)
+
+
+@commands.command("delete")
+@client_errors()
+def delete_topics(
+    names: Annotated[list[str], typer.Argument(help="The topics to delete.", autocompletion=complete_topic)],
+    yes: Yes = False,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Delete topics and all their records."""
+    what = f"topic{'s' if len(names) > 1 else ''} {', '.join(names)}"
+    with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
+        confirm(f"Delete {what} with all records", bootstrap_servers, yes=yes)
+        admin.delete_topics(names)
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+
+
+def _with_problems(topic: TopicInfo, under_replicated: bool, unavailable: bool) -> TopicInfo:
+    """Returns the topic with only the partitions that have one of the wanted problems."""
+    return topic._replace(
+        partitions=tuple(
+            partition
+            for partition in topic.partitions
+            if (under_replicated and is_under_replicated(partition)) or (unavailable and partition.leader is None)
+        )
+    )
+
+
+def _replication_factor(topic: TopicInfo) -> int:
+    return max((len(partition.replicas) for partition in topic.partitions), default=0)
+
+
+def _cluster_state(admin: Admin) -> tuple[set[int], ProblemList]:
+    """The brokers whose disks are full, and the problems of the nodes; none if there is no active controller."""
+    try:
+        cluster = admin.describe_cluster()
+    except KafkaError:
+        return set(), ProblemList()
+    return {broker.broker_id for broker in cluster.brokers if broker.disk_state == "full"}, cluster.problems
+
+
+def _problems_of(topic: TopicInfo, reported: ProblemList) -> list[Problem]:
+    found = of_topic(topic.name, reported)
+    return [*found.faults, *found.notices]
+
+
+def _row(partition: PartitionInfo) -> tuple[object, ...]:
+    return (
+        partition.partition,
+        "none" if partition.leader is None else partition.leader,
+        partition.leader_epoch,
+        id_list(partition.replicas),
+        id_list(partition.isr),
+        id_list(partition.offline_replicas),
+        id_list(partition.adding_replicas),
+        id_list(partition.removing_replicas),
+        id_list(partition.eligible_leader_replicas),
+    )
+
+
+def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemList) -> dict[str, Any]:
+    return {
+        "name": topic.name,
+        "topic_id": str(topic.topic_id),
+        "is_internal": topic.is_internal,
+        "partitions": [partition._asdict() for partition in topic.partitions],
+        "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
+        "problems": [asdict(problem) for problem in _problems_of(topic, reported)],
+    }

@@ -1,0 +1,94 @@
+"""`klamm topics trim`, which deletes the oldest records of a topic."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+import typer
+
+from ..client.operations.record_range import END, Position
+from ..client.operations.trim import check_trimmable, plan_trim, trim
+from ..client.operations.wording import count_of
+from .arguments import Topic, now_ms, parse_time
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    print_json,
+    print_table,
+    say,
+    suggesting,
+)
+
+
+@client_errors()
+def trim_topic(
+    topic: Topic,
+    offset: Annotated[
+        str | None,
+        typer.Option("--offset", "-o", metavar="OFFSET", help="Delete the records before this offset, or all: end."),
+    ] = None,
+    timestamp: Annotated[
+        str | None,
+        typer.Option(
+            "--timestamp",
+            "-t",
+            metavar="TIME",
+            help="Delete up to the first record that is at least this new: -7d (seven days ago), 2026-01-31T12:00:00 "
+            "(local time, unless it has a zone), or milliseconds since 1970.",
+        ),
+    ] = None,
+    partition: Annotated[
+        list[int] | None,
+        typer.Option("--partition", "-p", min=0, help="Trim this partition. Can be repeated. Default: all."),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
+    yes: Yes = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Delete the oldest records of a topic.
+
+    The topic, its settings and the offsets of the other records stay. This cannot be undone. A topic whose
+    cleanup.policy is only compact cannot be trimmed.
+    """
+    before = _position(offset, timestamp)
+    with connected_admin(bootstrap_servers) as admin, suggesting([topic], admin.list_topics):
+        plan = plan_trim(admin, topic, set(partition or ()), before)
+        count = sum(each.offset_count for each in plan)
+        if count:
+            check_trimmable(admin, topic)
+        what = f"the records at {count_of(count, 'offset')} of topic {topic}"
+        if not as_json:
+            rows = [(*each[1:-1], each.offset_count) for each in plan]
+            print_table(("partition", "old start", "new start", "end", "offsets to delete"), rows)
+        if count and not dry_run:
+            confirm(f"Delete {what}", bootstrap_servers, yes=yes)
+            trim(admin, plan)
+    if as_json:
+        print_json({"executed": not dry_run, "partitions": [each._asdict() for each in plan]})
+    elif count:
+        say(f"{'Would delete' if dry_run else 'Deleted'} {what} on {cluster_at(bootstrap_servers)}.")
+    else:
+        say(f"There is nothing to delete in topic {topic} on {cluster_at(bootstrap_servers)}.")
+
+
+def _position(offset: str | None, timestamp: str | None) -> Position:
+    """:raises typer.BadParameter: the options name no single place, or one in the future"""
+    if (offset is None) == (timestamp is None):
+        raise typer.BadParameter("say where the topic should start: use either --offset or --timestamp")
+    if offset is None or offset.startswith("@"):  # the latter as in rpk
+        time_ms = parse_time(str(timestamp) if offset is None else offset[1:])
+        if time_ms > now_ms():
+            raise typer.BadParameter("the time is in the future; to delete all records, use --offset end")
+        return Position(time_ms)
+    if offset in ("end", "latest"):
+        return END
+    if not re.fullmatch("[0-9]{1,18}", offset):
+        raise typer.BadParameter(f"{offset!r} must be an offset or end", param_hint="--offset")
+    return Position(offset=int(offset))

@@ -1,0 +1,361 @@
+"""`klamm up`, `down` and `clean`: start, stop and delete the cluster in a folder of this machine."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import combinations
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from ..client.operations.status.health import is_majority
+from ..client.security import FILE_VARIABLE
+from ..deploy.machine import control_process
+from ..deploy.machine.client_settings import clients_with_files, settings_path
+from ..deploy.machine.errors import DeployError, PortInUseError, check_operating_system
+from ..deploy.machine.layout import ClusterLayout, check_new_folder
+from ..deploy.machine.node_process import ProcessState
+from ..deploy.machine.ports import PortReservation
+from ..deploy.machine.registry_extra import check_registry_extra
+from ..deploy.machine.removal import check_no_nodes, removable_folders, remove
+from ..deploy.machine.security_files import ADMIN, APP
+from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock
+from .folder import FOLDER, Folder, option_for
+from .terminal.output import say
+from .terminal.tables import print_nodes, shown_path
+
+_DEFAULT: Final = ClusterPlan()
+
+
+@dataclass(frozen=True, slots=True)
+class UpOptions:
+    """The options of `klamm up`. None means that the option was not given."""
+
+    brokers: int | None
+    controllers: int | None
+    broker_port: int | None
+    controller_port: int | None
+    kafka_port: int | None
+    http_port: int | None
+    combined: bool
+    secure: bool = False
+    testing: bool = False
+    registry: bool = False
+    registry_port: int | None = None
+
+    def plan(self) -> ClusterPlan:
+        """Returns the plan of a new cluster with these options."""
+        return ClusterPlan(
+            brokers=self.brokers or _DEFAULT.brokers,
+            controllers=self.controllers or _DEFAULT.controllers,
+            first_broker_port=self.broker_port or _DEFAULT.first_broker_port,
+            first_controller_port=self.controller_port or _DEFAULT.first_controller_port,
+            first_kafka_port=self.kafka_port or _DEFAULT.first_kafka_port,
+            first_http_port=self.http_port,
+            combined=self.combined,
+            secure=self.secure,
+            testing=self.testing,
+            registry_port=self.registry_port or (REGISTRY_PORT if self.registry else None),
+        )
+
+
+def up(
+    brokers: Annotated[int | None, typer.Option(min=1, max=100, help="The number of brokers. Default: 3.")] = None,
+    controllers: Annotated[int | None, typer.Option(help="The number of controllers: 1, 3 or 5. Default: 3.")] = None,
+    broker_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The gRPC port of the first broker; the others follow. Default: 9192."),
+    ] = None,
+    controller_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The port of the first controller; the others follow. Default: 9292."),
+    ] = None,
+    kafka_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65435, help="The Kafka port of the first broker; the others follow. Default: 9092."),
+    ] = None,
+    http_port: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=65335,
+            help="The port for metrics of the first process; the others follow. Default: 9404, or other free ones.",
+        ),
+    ] = None,
+    combined: Annotated[
+        bool,
+        typer.Option("--combined", help="Run brokers and controllers in shared processes, which need less memory."),
+    ] = False,
+    secure: Annotated[
+        bool,
+        typer.Option("--secure", help="Clients need TLS and a login, and may do only what ACLs allow. For tests."),
+    ] = False,
+    testing: Annotated[
+        bool,
+        typer.Option("--testing", help="Create a test cluster, for `klamm fault`, `requests` and `time`."),
+    ] = False,
+    registry: Annotated[
+        bool, typer.Option("--registry", help="Also run a schema registry. It can be added to an existing cluster.")
+    ] = False,
+    registry_port: Annotated[
+        int | None, typer.Option(min=1, max=65535, help="The port of the schema registry. Default: 8081.")
+    ] = None,
+    folder: Folder = FOLDER,
+) -> None:
+    """Start a cluster in the background. If this folder has a stopped one, start that again."""
+    check_operating_system()
+    if controllers not in (None, 1, 3, 5):
+        raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
+    ports = broker_port, controller_port, kafka_port, http_port
+    options = UpOptions(brokers, controllers, *ports, combined, secure, testing, registry, registry_port)
+    if options.plan().registry_port is not None:
+        check_registry_extra()
+    if not exists(folder):
+        check_new_folder(folder)
+        check_no_nodes(folder)
+        check_ports(options.plan())
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with lock(folder):
+        is_existing = exists(folder)
+        cluster = existing_cluster(folder, options) if is_existing else StandingCluster.create(folder, options.plan())
+        states = cluster.states()
+        is_new_start = all(states[spec.name] is ProcessState.DOWN for spec in cluster.layout.nodes)
+        if is_new_start:
+            cluster.processes.kill_all()  # a schema registry that has outlived the nodes
+            try:
+                cluster.start(on_progress=print)
+            except PortInUseError as error:
+                if any(error.port == spec.port for spec in cluster.layout.registries):
+                    raise DeployError(f"{error}; choose another port with --registry-port") from error
+                raise DeployError(
+                    f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
+                ) from error
+        else:
+            _start_companions(cluster)
+        print_nodes(cluster.status())
+    if is_new_start:
+        _print_addresses(cluster.layout, folder)
+    else:
+        _report_running_cluster(cluster.layout, cluster.states(), folder)
+
+
+def down(folder: Folder = FOLDER) -> None:
+    """Stop the cluster. Its data is kept."""
+    check_operating_system()
+    if not exists(folder):
+        check_no_nodes(folder)
+        say(f"There is no cluster in {folder}.")
+        return
+    with lock(folder):
+        cluster = StandingCluster.load(folder)
+        were_up = {name for name, state in cluster.states().items() if state is not ProcessState.DOWN}
+        was_down = not were_up
+        killed = cluster.stop(on_progress=print)
+        not_closed = [spec for spec in cluster.layout.brokers if spec.name in were_up and not spec.was_closed]
+    if killed:
+        say(f"klamm: killed, because they did not stop in time: {', '.join(killed)}", sys.stderr)
+    for spec in not_closed:
+        if spec.process not in killed:
+            say(f"klamm: {spec.name} did not close its logs cleanly; see {spec.log_path}", sys.stderr)
+    if killed or not_closed:
+        raise typer.Exit(1)
+    print("The cluster is not running." if was_down else "The cluster has stopped. Its data is kept.")
+
+
+def clean(
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    folder: Folder = FOLDER,
+) -> None:
+    """Delete the cluster in this folder with all its data. It must be stopped first. Other files are kept."""
+    check_operating_system()
+    if not exists(folder):
+        check_no_nodes(folder)
+        say(f"There is no cluster in {folder}.")
+        return
+    removable_folders(folder)  # no question about a cluster that cannot be deleted
+    if not yes and not typer.confirm(f"Delete the cluster in {folder.absolute()} with all topics and records?"):
+        raise typer.Exit(1)
+    with lock(folder):
+        left = remove(folder)
+    say(f"Deleted the cluster in {folder}.")
+    if left:
+        say(f"Other files in the folder were kept: {', '.join(left)}")
+
+
+def _start_companions(cluster: StandingCluster) -> None:
+    """Brings back the control process and the schema registry of a cluster whose nodes run."""
+    if control_process.start(cluster.layout):
+        say("The control process had ended, and was started again. Its faults and the requests seen are gone.")
+    states = cluster.states()
+    if any(states[spec.name] is not ProcessState.RUNNING for spec in cluster.layout.nodes):
+        return  # the registry might wait for them
+    for spec, url in zip(cluster.layout.registries, cluster.layout.registry_urls, strict=True):
+        if states[spec.name] is ProcessState.PAUSED:
+            cluster.processes.resume(spec)
+        elif states[spec.name] is ProcessState.DOWN:
+            try:
+                cluster.start_node(spec)
+            except PortInUseError as error:
+                raise DeployError(f"{error}; choose another port with --registry-port") from error
+            say(f"Started the schema registry at {url}.")
+
+
+def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
+    print("The cluster is running. Bootstrap servers:")
+    print(f"  Kafka clients:  {layout.kafka_bootstrap_servers}")
+    print(f"  Klamm clients:  {layout.bootstrap_servers}")
+    print(f"  Prometheus:     {', '.join(layout.metrics_urls)}")
+    if layout.registries:
+        print(f"Schema registry:  {','.join(layout.registry_urls)}")
+    if layout.is_secure:
+        print_logins(layout, option_for(folder))
+    if layout.is_testing:
+        print("It is a test cluster: see `klamm fault`, `klamm requests` and `klamm time`.")
+    say(f"Data and logs are in {shown_path(layout.folder)}.")
+
+
+def _report_running_cluster(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:
+    """Says how to bring back the nodes that are not running. The exit code is 1 if there are any."""
+    verbs = {ProcessState.DOWN: "start", ProcessState.PAUSED: "resume", ProcessState.CUT_OFF: "reconnect"}
+    one_per_process = {spec.process: spec.name for spec in layout.nodes}.values()
+    missing = {name: verbs[state] for name, state in states.items() if state in verbs and name in one_per_process}
+    if not missing:
+        print("The cluster is already running.")
+        return
+    votes = [not spec.is_combined or states[spec.name] is ProcessState.RUNNING for spec in layout.controllers]
+    only_down = set(states.values()) <= {ProcessState.DOWN, ProcessState.RUNNING}
+    if not is_majority(sum(votes) + 1, len(votes)) and only_down:
+        # A controller in its own process can start without a quorum. One that shares a process with a broker would
+        # wait.
+        raise DeployError(
+            "too few controllers are running for a quorum; run `klamm down` and then `klamm up` (data is kept)"
+        )
+    print("Some nodes of the cluster are not running. To bring them back:")
+    for name, verb in missing.items():
+        print(f"  klamm {name.replace('-', f' {verb} ')}{option_for(folder)}")
+    if any(states[spec.name] is not ProcessState.RUNNING for spec in layout.registries):
+        print(f"Then start the schema registry with: klamm up{option_for(folder)}")
+    raise typer.Exit(1)
+
+
+def check_ports(plan: ClusterPlan) -> None:
+    """Checks that the ports of a new cluster are free, before they are stored in its configuration.
+
+    :raises typer.BadParameter: two nodes would have the same port
+    :raises DeployError: other programs use some of them, or they need root permissions
+    """
+    ports = _ports_by_option(plan)
+    for one, other in combinations(ports, 2):
+        if set(ports[one]) & set(ports[other]):
+            # The defaults do not overlap, so the user chose at least one of the two.
+            moved, kept = (other, one) if ports[one] == _ports_by_option(_DEFAULT).get(one) else (one, other)
+            message = f"{_shown(ports[moved])} would overlap with {_shown(ports[kept])} of {kept}; choose another port"
+            raise typer.BadParameter(message, param_hint=moved)
+    taken = {option: error for option in ports if (error := _first_taken(plan.host, ports[option])) is not None}
+    if taken:
+        raise DeployError(f"{next(iter(taken.values()))}; choose other ports with {' and '.join(taken)}")
+
+
+def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
+    """Loads the cluster in this folder.
+
+    :raises typer.BadParameter: it does not match the options
+    """
+    cluster = StandingCluster.load(folder)
+    is_down = set(cluster.states().values()) == {ProcessState.DOWN}
+    if not cluster.layout.kafka_bootstrap_servers and is_down:
+        cluster = cluster.with_kafka_ports(options.kafka_port)
+    if not cluster.layout.http_ports and is_down:
+        cluster = cluster.with_metrics()
+    if not cluster.layout.network.is_closed and is_down:
+        cluster = cluster.with_sockets()
+    layout = cluster.layout
+    requested_and_actual = (
+        ("brokers", options.brokers, len(layout.brokers)),
+        ("controllers", options.controllers, len(layout.controllers)),
+        ("broker-port", options.broker_port, layout.brokers[0].port),
+        ("controller-port", options.controller_port, layout.controllers[0].port),
+        ("kafka-port", options.kafka_port, layout.brokers[0].kafka_port),
+        ("http-port", options.http_port, layout.brokers[0].http_port),
+    )
+    for name, requested, actual in requested_and_actual:
+        if requested is not None and requested != actual:
+            message = (
+                f"the cluster in {folder} has {actual}; delete it with `klamm clean`, or use --folder for another one"
+            )
+            raise typer.BadParameter(message, param_hint=f"--{name}")
+    if options.combined and not layout.is_combined:
+        message = (
+            f"the cluster in {folder} runs brokers and controllers in separate processes; delete it with `klamm clean`"
+        )
+        raise typer.BadParameter(message, param_hint="--combined")
+    if options.secure and not layout.is_secure:
+        message = f"the cluster in {folder} was created without logins; delete it with `klamm clean`"
+        raise typer.BadParameter(message, param_hint="--secure")
+    if options.testing and not layout.is_testing:
+        message = f"the cluster in {folder} was created without it; delete it with `klamm clean`, or use --folder"
+        raise typer.BadParameter(message, param_hint="--testing")
+    return _with_registry(cluster, options)
+
+
+def _with_registry(cluster: StandingCluster, options: UpOptions) -> StandingCluster:
+    """Adds the schema registry that the options ask for. While it is down, it can move to another port."""
+    layout, port = cluster.layout, options.plan().registry_port
+    present = layout.registries[0] if layout.registries else None
+    if port is None or (present is not None and options.registry_port in (None, present.port)):
+        return cluster
+    if present is not None and cluster.processes.state(present) is not ProcessState.DOWN:
+        message = f"the schema registry runs at port {present.port}; to move it, stop the cluster with `klamm down`"
+        raise typer.BadParameter(message, param_hint="--registry-port")
+    if owner := next((spec for spec in layout.nodes if port in spec.ports), None):
+        raise typer.BadParameter(f"{port} is a port of {owner.name}; choose another one", param_hint="--registry-port")
+    if (error := _first_taken(layout.nodes[0].host, range(port, port + 1))) is not None:
+        raise DeployError(f"{error}; choose another port with --registry-port")
+    return cluster.with_registry(port)
+
+
+def print_logins(layout: ClusterLayout, folder_option: str) -> None:
+    """Says how clients log in to a secure cluster."""
+    print(f"Clients need TLS and a login. Settings for the user {APP}:")
+    for client, name in clients_with_files(layout).items():
+        print(f"  {name + ':':<23} {shown_path(settings_path(layout.folder, client))}")
+    folder = shown_path(settings_path(layout.folder, "klamm", ADMIN).parent)
+    print(f"Those for {ADMIN}, who may do everything, are in {folder}.")
+    if folder_option:
+        print(f"The user {APP} may do nothing yet. To give it rights with `klamm acls`, log in as {ADMIN}:")
+        print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
+        print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
+        return
+    print(f"The klamm command logs in as {ADMIN} by itself. The user {APP} may do nothing yet.")
+    print("For example, let it write to a topic:")
+    print(f"  klamm acls add --allow-principal User:{APP} --producer --topic orders")
+
+
+def _ports_by_option(plan: ClusterPlan) -> dict[str, range]:
+    ports = {
+        "--kafka-port": plan.kafka_ports,
+        "--broker-port": plan.broker_ports,
+        "--controller-port": plan.controller_ports,
+    }
+    if plan.first_http_port is not None:
+        ports["--http-port"] = range(plan.first_http_port, plan.first_http_port + plan.process_count)
+    if plan.registry_port is not None:
+        ports["--registry-port"] = range(plan.registry_port, plan.registry_port + 1)
+    return ports
+
+
+def _first_taken(host: str, ports: range) -> PortInUseError | None:
+    for port in ports:
+        try:
+            PortReservation(host, port).close()
+        except PortInUseError as error:
+            return error
+    return None
+
+
+def _shown(ports: range) -> str:
+    return f"ports {ports[0]} to {ports[-1]}" if len(ports) > 1 else f"port {ports[0]}"

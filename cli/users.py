@@ -1,0 +1,129 @@
+"""`klamm users ...`: the users that log in with a password."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from ..client.operations.wording import did_you_mean
+from ..client.security import FILE_VARIABLE, settings_in_file
+from .commands import command_group
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    cluster_at,
+    confirm,
+    connected_admin,
+    fail,
+    print_json,
+    print_table,
+    say,
+)
+
+commands = command_group()
+
+PASSWORD_LENGTH_MAX: Final = 4096
+
+User = Annotated[str, typer.Argument(help="The name of the user, without User: in front.")]
+Mechanism = Annotated[
+    str | None, typer.Option("--mechanism", help="SCRAM-SHA-512 or SCRAM-SHA-256, as the client's sasl.mechanism.")
+]
+
+
+@commands.command("list")
+@client_errors()
+def list_users(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
+    """List the users."""
+    with connected_admin(bootstrap_servers) as admin:
+        found = admin.describe_user_scram_credentials()
+    if as_json:
+        print_json([entry._asdict() for entry in found])
+    elif found:
+        print_table(("user", "mechanism", "iterations"), found)
+    else:
+        say("There are no users. To create one: klamm users set NAME")
+
+
+@commands.command("set")
+@client_errors()
+def set_password(
+    name: User,
+    mechanism: Mechanism = None,
+    iterations: Annotated[
+        int, typer.Option("--iterations", min=4096, max=16384, help="More make a password harder to guess.")
+    ] = 4096,
+    password_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--password-file",
+            exists=True,
+            dir_okay=False,
+            readable=True,
+            help="Read the password from the first line of this file. Default: ask for it, or read standard input.",
+        ),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+) -> None:
+    """Create a user, or give it a new password.
+
+    The new password counts for all mechanisms that the user has. With --mechanism, only for this one.
+
+    A password is never an option, because everybody on a machine can read its command lines.
+    """
+    password = read_password(name, password_file)
+    wanted = None if mechanism is None else mechanism.upper()
+    with connected_admin(bootstrap_servers) as admin:
+        # Not after the change: it may be the password of this very command.
+        known = [each.mechanism for each in admin.describe_user_scram_credentials() if each.user == name]
+        admin.set_password(name, password, wanted, iterations)
+    print(f"User {name} can log in with {wanted or ' and '.join(known) or 'SCRAM-SHA-512'}.")
+    others = [each for each in known if wanted not in (None, each)]
+    if others:
+        print(f"Its password for {' and '.join(others)} has not changed.")
+    own = settings_in_file()
+    if own.get("sasl_plain_username") == name and wanted in (None, own.get("sasl_mechanism", "SCRAM-SHA-512")):
+        print(f"This command logs in as {name}, too: write the new password into {os.environ[FILE_VARIABLE]}.")
+
+
+@commands.command("delete")
+@client_errors()
+def delete_user(
+    name: User, mechanism: Mechanism = None, yes: Yes = False, bootstrap_servers: BootstrapServers = None
+) -> None:
+    """Delete a user, or with --mechanism only one way to log in.
+
+    Its ACLs stay: remove them with `klamm acls remove`.
+    """
+    with connected_admin(bootstrap_servers) as admin:
+        known = admin.describe_user_scram_credentials()
+        mechanisms = [each.mechanism for each in known if each.user == name]
+        if not mechanisms:
+            fail(f"user {name!r} does not exist{did_you_mean(name, {each.user for each in known})}")
+        what = f"user {name}" if mechanism is None else f"the {mechanism.upper()} login of user {name}"
+        confirm(f"Delete {what}", bootstrap_servers, yes=yes)
+        admin.delete_password(name, mechanism.upper() if mechanism else None)
+    say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+
+
+def read_password(name: str, file: Path | None) -> str:
+    """The first line of the file or of standard input. On a terminal, asks for it twice and does not show it."""
+    if file is None and sys.stdin.isatty():
+        prompted: str = typer.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
+        return prompted
+    if file is None:
+        line = sys.stdin.readline(PASSWORD_LENGTH_MAX + 2)
+    else:
+        with file.open(encoding="utf-8-sig") as stream:
+            line = stream.readline(PASSWORD_LENGTH_MAX + 2)
+    password = line.rstrip("\r\n")
+    if not password:
+        fail("the password is empty: its line must be the first one")
+    if len(password) > PASSWORD_LENGTH_MAX:
+        fail(f"a password has at most {PASSWORD_LENGTH_MAX} characters")
+    return password

@@ -1,0 +1,144 @@
+"""Finds the gRPC addresses of a cluster whose Kafka addresses a user has given.
+
+People know a cluster by its Kafka port, and `--bootstrap-server localhost:9092` is what they type. The `klamm` command
+talks gRPC. So it asks the Kafka listener for the broker's setting `advertised.listeners`, which names both.
+If the broker is not Klamm's, the user is told so.
+"""
+
+from __future__ import annotations
+
+import io
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, TypeVar, cast
+
+from kio.schema.api_versions.v0.request import ApiVersionsRequest
+from kio.schema.api_versions.v0.response import ApiVersionsResponse
+from kio.schema.describe_configs.v1.request import DescribeConfigsRequest, DescribeConfigsResource
+from kio.schema.describe_configs.v1.response import DescribeConfigsResponse
+from kio.schema.metadata.v1.request import MetadataRequest
+from kio.schema.metadata.v1.response import MetadataResponse
+from kio.serial import entity_reader, entity_writer
+from kio.serial.errors import SerialError
+from kio.static.primitive import i8
+
+from ...proto.errors import NodeNotReadyError
+from ..config import parse_bootstrap_servers
+from ..structs import BrokerAddress
+
+Response = TypeVar("Response")
+
+_CLIENT_ID: Final = "klamm-cli"
+_SECONDS_MAX: Final = 2.0
+_RESPONSE_BYTES_MAX: Final = 1 << 20
+_BROKER_RESOURCE: Final = 4
+_KEYS: Final = ("advertised.listeners", "listeners")
+_GRPC: Final = "GRPC"
+_ANY_HOST: Final = ("0.0.0.0", "::")
+_NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, SerialError)
+"""Something else listens there, which may send anything."""
+
+
+def grpc_servers(kafka_servers: str) -> str | None:
+    """Returns the gRPC addresses of the brokers at these Kafka addresses, or None if no Kafka listener is there.
+
+    :raises NodeNotReadyError: the broker there is not Klamm's, or does not tell its gRPC address
+    """
+    listeners = [address for address in parse_bootstrap_servers(kafka_servers) if _speaks_kafka(address)]
+    if not listeners:
+        return None
+    if found := [str(grpc) for kafka in listeners if (grpc := _grpc_address(kafka))]:
+        return ",".join(found)
+    if _is_klamm(listeners[0]):
+        raise NodeNotReadyError(
+            f"{listeners[0]} is Klamm's port for Kafka clients, and this command needs the gRPC port. That is the "
+            "broker's listener GRPC, by default on port 9192"
+        )
+    raise NodeNotReadyError(
+        f"{listeners[0]} is Apache Kafka or another broker with its protocol, but not Klamm. This command works only "
+        "with Klamm; for that cluster, use Kafka's own tools or kcat"
+    )
+
+
+def _speaks_kafka(address: BrokerAddress) -> bool:
+    """Brokers answer ApiVersions before a login."""
+    with suppress(*_NO_BROKER), socket.create_connection(address, _SECONDS_MAX) as connection:
+        return bool(kafka_call(connection, ApiVersionsRequest(), ApiVersionsResponse).api_keys)
+    return False
+
+
+def _is_klamm(kafka: BrokerAddress) -> bool:
+    """Klamm's Kafka listener tells a browser that it is wrong there. Apache Kafka closes the connection."""
+    with suppress(*_NO_BROKER), socket.create_connection(kafka, _SECONDS_MAX) as connection:
+        connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        return _read(connection, 4) == b"HTTP"
+    return False
+
+
+def _grpc_address(kafka: BrokerAddress) -> BrokerAddress | None:
+    return next(iter(grpc_addresses(kafka)), None)
+
+
+def grpc_addresses(kafka: BrokerAddress) -> list[BrokerAddress]:
+    """The gRPC address that this broker advertises, then the one that it listens at. Empty if it does not tell."""
+    with suppress(*_NO_BROKER), socket.create_connection(kafka, _SECONDS_MAX) as connection:
+        connection.settimeout(_SECONDS_MAX)
+        cluster = kafka_call(connection, MetadataRequest(topics=()), MetadataResponse)
+        # Each broker knows its own listeners only, and the metadata does not say which one this is.
+        resources = tuple(
+            DescribeConfigsResource(
+                resource_type=i8(_BROKER_RESOURCE), resource_name=str(broker.node_id), configuration_keys=_KEYS
+            )
+            for broker in cluster.brokers
+        )
+        response = kafka_call(connection, DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+        values = {config.name: config.value for result in response.results for config in result.configs}
+        return [BrokerAddress(kafka.host, each.port) if each.host in _ANY_HOST else each for each in _addresses(values)]
+    return []
+
+
+def _addresses(values: dict[str, str | None]) -> Iterator[BrokerAddress]:
+    for key in _KEYS:
+        for listener in (values.get(key) or "").split(","):
+            name, separator, address = listener.strip().partition("://")
+            if separator and name.upper() == _GRPC:
+                yield from parse_bootstrap_servers(address)
+
+
+def kafka_call(
+    connection: socket.socket, request: Any, response: type[Response], bytes_max: int = _RESPONSE_BYTES_MAX
+) -> Response:
+    """Sends a request of kio, and reads the response to it.
+
+    :raises EOFError: the connection was closed
+    :raises ValueError: the response is larger than `bytes_max`, or none of a broker
+    """
+    header = request.__header_schema__(
+        request_api_key=request.__api_key__,
+        request_api_version=request.__version__,
+        correlation_id=0,
+        client_id=_CLIENT_ID,
+    )
+    body = io.BytesIO()
+    for part in (header, request):
+        entity_writer(type(part))(body, part)
+    connection.sendall(struct.pack(">i", body.tell()) + body.getvalue())
+    (size,) = struct.unpack(">i", _read(connection, 4))
+    if not 4 <= size <= bytes_max:
+        raise ValueError(f"a response of {size} bytes")
+    frame, schema = _read(connection, size), cast("Any", response)
+    _, header_bytes = entity_reader(schema.__header_schema__)(frame, 0)
+    found: Response = entity_reader(schema)(frame, header_bytes)[0]
+    return found
+
+
+def _read(connection: socket.socket, size: int) -> bytes:
+    content = b""
+    while len(content) < size:
+        part = connection.recv(size - len(content))
+        if not part:
+            raise EOFError
+        content += part
+    return content

@@ -1,0 +1,204 @@
+"""The console as an ASGI application: its addresses, and what happens before a request reaches a page."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from starlette.applications import Starlette
+from starlette.datastructures import MutableHeaders
+from starlette.exceptions import HTTPException
+from starlette.middleware import Middleware
+from starlette.middleware.trustedhost import TrustedHostMiddleware
+from starlette.requests import Request
+from starlette.responses import RedirectResponse, Response
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ..proto.errors import KafkaError, NodeNotReadyError, UnknownTopicOrPartitionError
+from ..schemas.registry_client import RegistryError
+from .pages import (
+    access,
+    brokers,
+    clients,
+    groups,
+    learn,
+    live,
+    messages,
+    queues,
+    schema_changes,
+    schemas,
+    settings,
+    topics,
+    transactions,
+)
+from .site import REFUSALS, STATIC, check_form, render, root_of, visit_of, within
+from .visitors import COOKIE, ROOTS, TooManyLoginsError, Visit, VisitEndedError, Visitors
+
+HEADERS: Final = {
+    # Records are written by others: nothing in them may run, load or send anything.
+    "Content-Security-Policy": (
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
+        "form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "same-origin",
+    "Cache-Control": "no-store",
+}
+_ROOT: Final = re.compile(f"{ROOTS}[^/]+")
+_OPEN_TO_ALL: Final = ("/static/", "/login")
+_ABOUT_CLUSTER: Final = ("/topics", "/groups", "/queues", "/transactions", "/clients", "/brokers", "/access")
+
+
+def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
+    """`hosts` are the names by which browsers may reach the console."""
+
+    @asynccontextmanager
+    async def lifespan(_: Starlette) -> AsyncIterator[None]:
+        yield
+        await visitors.close()
+
+    async def log_in(request: Request) -> Response:
+        return await _log_in(request, visitors)
+
+    async def log_out(request: Request) -> Response:
+        visit = visit_of(request)
+        async with request.form(max_files=0, max_fields=5) as form:
+            check_form(visit, form)
+        await visitors.leave(visit.cookie)
+        response = RedirectResponse("/login", 303)
+        response.delete_cookie(COOKIE, visit.root)
+        return response
+
+    return Starlette(
+        lifespan=lifespan,
+        routes=[
+            Mount("/static", StaticFiles(directory=STATIC)),
+            Route("/login", log_in, methods=["GET", "POST"]),
+            Route("/logout", log_out, methods=["POST"]),
+            *(
+                route
+                for part in (live, topics, messages, groups, transactions, clients, brokers, settings, access, learn)
+                for route in part.ROUTES
+            ),
+            *queues.ROUTES,
+            *schemas.ROUTES,
+            *schema_changes.ROUTES,
+        ],
+        middleware=[
+            Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts), www_redirect=False),
+            Middleware(LoginMiddleware, visitors=visitors),
+        ],
+        exception_handlers={HTTPException: _http_error, KafkaError: _cluster_error, RegistryError: _registry_error},
+    )
+
+
+class LoginMiddleware:
+    """Lets only requests of a visit through, and adds `HEADERS` to every response."""
+
+    def __init__(self, app: ASGIApp, visitors: Visitors) -> None:
+        self._app = app
+        self._visitors = visitors
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        begun: MutableHeaders | None = None
+
+        async def send_with_headers(message: Message) -> None:
+            nonlocal begun
+            if message["type"] == "http.response.start":
+                begun = MutableHeaders(scope=message)
+                begun.update(HEADERS)
+            await send(message)
+
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        visit = await self._enter(Request(scope))
+        if not isinstance(visit, Visit):
+            await (visit or self._app)(scope, receive, send_with_headers)
+            return
+        request = Request({**scope, "root_path": visit.root})
+        request.state.visit = visit
+        try:
+            async with visit.request():
+                await (await _connection_error(request) or self._app)(request.scope, receive, send_with_headers)
+        except VisitEndedError:
+            if begun is None:
+                await RedirectResponse("/login", 303)(scope, receive, send_with_headers)
+            elif begun.get("content-type", "").startswith("text/event-stream"):  # a file must not look complete
+                await send({"type": "http.response.body"})
+
+    async def _enter(self, request: Request) -> Visit | Response | None:
+        """The visit of a request, or the response that begins or refuses one. None if the page is open to all."""
+        if request.url.path.startswith(_OPEN_TO_ALL):
+            return None
+        root = found[0] if (found := _ROOT.match(request.url.path)) else ""
+        page = request.url.path.removeprefix(root)
+        if (token := request.query_params.get("token")) and (visit := await self._visitors.enter_by_token(token)):
+            return _welcome(request, visit, page)
+        visit = await self._visitors.find(request.cookies.get(COOKIE, ""))
+        if visit is not None and visit.root == root:
+            return visit
+        # A link from another visit, or a bookmark, leads to the same page after the login.
+        goes_on = self._visitors.with_login and request.method == "GET" and page.strip("/")
+        return RedirectResponse(f"/login?{urlencode({'next': page})}" if goes_on else "/login", 303)
+
+
+async def _connection_error(request: Request) -> Response | None:
+    """Without this, a page about a cluster that is gone would wait for its own requests to time out."""
+    if request.url.path.removeprefix(root_of(request)).startswith(_ABOUT_CLUSTER):
+        try:
+            await visit_of(request).admin().check_connection()
+        except KafkaError as error:
+            return await _cluster_error(request, error)
+    return None
+
+
+def _welcome(request: Request, visit: Visit, page: str) -> Response:
+    # Any header may say that there is a proxy with TLS: whoever lies only keeps the cookie from coming back.
+    schemes = (request.url.scheme, *(request.headers.get(name, "") for name in ("origin", "x-forwarded-proto")))
+    is_secure = any(scheme.startswith("https") for scheme in schemes)
+    response = RedirectResponse(within(visit, page), 303)
+    response.set_cookie(COOKIE, visit.cookie, path=visit.root, httponly=True, samesite="strict", secure=is_secure)
+    return response
+
+
+async def _log_in(request: Request, visitors: Visitors) -> Response:
+    error, status = "", 200
+    if request.method == "POST" and visitors.with_login:
+        async with request.form(max_files=0, max_fields=5) as form:
+            user, password = str(form.get("user", "")), str(form.get("password", ""))
+        try:
+            visit = await visitors.log_in(user, password, request.client.host if request.client else "")
+            return _welcome(request, visit, quote(request.query_params.get("next", "/")))
+        except TooManyLoginsError as refused:
+            error, status = str(refused), 429
+        except (KafkaError, ValueError) as refused:
+            error = str(refused)
+    return render(request, "login.html", status, with_login=visitors.with_login, error=error)
+
+
+async def _http_error(request: Request, error: Exception) -> Response:
+    assert isinstance(error, HTTPException)
+    return render(request, "error.html", error.status_code, message=error.detail)
+
+
+async def _registry_error(request: Request, error: Exception) -> Response:
+    assert isinstance(error, RegistryError)
+    status = {401: 403, 403: 403, 404: 404, 422: 400}.get(error.status, 502)
+    return render(request, "error.html", status, message=f"The schemas cannot be shown: {error}")
+
+
+async def _cluster_error(request: Request, error: Exception) -> Response:
+    if isinstance(error, NodeNotReadyError):
+        return render(request, "error.html", 502, message=f"The cluster does not answer: {error}")
+    if isinstance(error, UnknownTopicOrPartitionError):
+        return render(request, "error.html", 404, message=f"The cluster answered: {error}")
+    if isinstance(error, REFUSALS):
+        return render(request, "error.html", 403, message=f"The cluster answered: {error}")
+    problem = visit_of(request).desk.watcher.problem
+    return render(request, "error.html", 502, message=f"The cluster answered: {error}. {problem}")

@@ -1,0 +1,106 @@
+"""A producer and a consumer to watch while nodes fail."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from ..client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic, RecordMetadata, TopicPartition
+from ..proto.errors import KafkaError, TopicAlreadyExistsError
+from ..transport.cancellation import end_tasks
+
+PER_SECOND: Final = 20
+PARTITIONS: Final = 3
+
+
+class Load:
+    """Writes and reads numbered records, a few per second."""
+
+    topic: Final = "console-demo"
+
+    def __init__(self, settings: Mapping[str, Any], admin: Callable[[], AsyncAdmin]) -> None:
+        """`settings` are those of the client."""
+        self._settings = settings
+        self._admin = admin
+        self._tasks: list[asyncio.Task[None]] = []
+        self._reset()
+
+    def _reset(self) -> None:
+        self.sent = self.acked = self.failed = self.consumed = 0
+        self.longest_wait_ms = 0
+        self._waiting: dict[int, float] = {}  # since when records wait for their acknowledgement
+        self.problem = ""
+        self._reads = asyncio.Event()
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self._tasks)
+
+    def to_json(self) -> dict[str, Any] | None:
+        """The counts; None while it does not run."""
+        if not self._tasks:
+            return None
+        oldest = min(self._waiting.values(), default=time.monotonic())
+        return {
+            "topic": self.topic,
+            "sent": self.sent,
+            "acked": self.acked,
+            "failed": self.failed,
+            "consumed": self.consumed,
+            "waiting_ms": round(1000 * (time.monotonic() - oldest)),
+            "longest_wait_ms": self.longest_wait_ms,
+            "problem": self.problem,
+        }
+
+    async def start(self) -> None:
+        """:raises KafkaError: the topic cannot be created"""
+        if self._tasks:
+            return
+        self._reset()
+        with contextlib.suppress(TopicAlreadyExistsError):
+            await self._admin().create_topics([NewTopic(self.topic, PARTITIONS)])
+        self._tasks = [asyncio.create_task(work) for work in (self._keep(self._produce), self._keep(self._consume))]
+
+    async def stop(self) -> None:
+        tasks, self._tasks = self._tasks, []
+        await end_tasks(*tasks)
+
+    async def _keep(self, work: Any) -> None:
+        """Begins again after an error, as a program would that must not end."""
+        while True:
+            try:
+                await work()
+            except KafkaError as error:
+                self.problem = str(error)
+                await asyncio.sleep(1)
+
+    async def _produce(self) -> None:
+        async with AsyncProducer(**self._settings) as producer:
+            await self._reads.wait()  # or the consumer would miss the first records
+            while True:
+                number, self.sent = self.sent, self.sent + 1
+                self._waiting[number] = time.monotonic()
+                sent = await producer.send(self.topic, b"%d" % number, partition=number % PARTITIONS)
+                sent.add_both(self._answered, number)
+                await asyncio.sleep(1 / PER_SECOND)
+
+    def _answered(self, number: int, outcome: RecordMetadata | KafkaError) -> None:
+        waited_ms = round(1000 * (time.monotonic() - self._waiting.pop(number)))
+        self.longest_wait_ms = max(self.longest_wait_ms, waited_ms)
+        if isinstance(outcome, KafkaError):
+            self.failed += 1
+        else:
+            self.acked += 1
+
+    async def _consume(self) -> None:
+        async with AsyncConsumer(**self._settings) as consumer:
+            partitions = [TopicPartition(self.topic, number) for number in range(PARTITIONS)]
+            consumer.assign(partitions)
+            for partition, end in (await consumer.end_offsets(partitions)).items():
+                consumer.seek(partition, end)
+            self._reads.set()
+            async for _ in consumer:
+                self.consumed += 1

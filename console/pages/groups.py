@@ -1,0 +1,129 @@
+"""Consumer groups: their lag and members, and how to set their offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from urllib.parse import quote
+
+from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import RedirectResponse, Response
+from starlette.routing import Route
+
+from ...client import TopicPartition
+from ...client.consume.positions import EARLIEST, LATEST
+from ...client.operations.lag import PartitionLag, partition_lags
+from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
+from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
+from ...proto.errors import GroupIdNotFoundError
+from ..site import OFFSETS_MS_MAX, change, hurried, render, root_of, rows_of, text_of, time_ms_of, visit_of
+
+
+async def listing(request: Request) -> Response:
+    wanted = request.query_params.get("name", "")
+    groups = await visit_of(request).admin().list_consumer_groups()
+    return render(
+        request,
+        "groups.html",
+        groups=rows_of(request, [each for each in groups if wanted.lower() in each.group_id.lower()]),
+        wanted=wanted,
+    )
+
+
+def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
+    """Reads the form "Reset offsets". None if it was not sent. :raises ValueError: a field is not valid"""
+    at = query.get("at", "").strip()
+    match query.get("to", ""):
+        case "":
+            return None
+        case "start":
+            return OffsetReset(timestamp=EARLIEST)
+        case "end":
+            return OffsetReset(timestamp=LATEST)
+        case "time":
+            return OffsetReset(timestamp=time_ms_of(at))
+        case "offset" if at.isdecimal():
+            return OffsetReset(offset=int(at))
+        case "offset":
+            raise ValueError("enter the offset, a whole number")
+    raise ValueError("choose start, end, offset or time")
+
+
+def new_offsets(
+    reset: OffsetReset, only: str, lags: Iterable[PartitionLag], offsets: Mapping[TopicPartition, OffsetsByTime]
+) -> dict[TopicPartition, int]:
+    """Returns the new offsets, as far as they are known. `only` is a partition such as orders-0, or empty for all."""
+    found = {
+        each.topic_partition: reset.new_offset(each.topic_partition, each.current_offset, offsets[each.topic_partition])
+        for each in lags
+        if each.topic_partition in offsets and only in ("", f"{each.topic}-{each.partition}")
+    }
+    return {partition: offset for partition, offset in found.items() if offset is not None}
+
+
+async def group_page(request: Request) -> Response:
+    admin, group_id = visit_of(request).admin(), request.path_params["group"]
+    try:
+        group = (await admin.describe_consumer_groups([group_id]))[group_id]
+    except GroupIdNotFoundError:
+        group = None  # it may have offsets all the same
+    if group is not None and group.type == SHARE:
+        return RedirectResponse(f"{root_of(request)}/queues/{quote(group_id, safe='')}", 303)
+    reset, error, only = None, "", request.query_params.get("partition", "")
+    try:
+        reset = parse_reset(request.query_params)
+    except ValueError as refused:
+        error = str(refused)
+    without_leader = await visit_of(request).desk.watcher.without_leader()
+    committed = await admin.list_consumer_group_offsets(group_id)
+    if not committed and (group is None or group.state == DEAD):
+        raise HTTPException(404, f"There is no group {group_id}.")
+    led = [each for each in committed if each not in without_leader]
+    offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
+    lags = partition_lags(committed, offsets)
+    new = {} if reset is None else new_offsets(reset, only, lags, offsets)
+    if reset is not None and not new:
+        error = f"There is no {only or 'partition'} with an offset of this group and a leader."
+    changed = {partition: offset for partition, offset in new.items() if offset != committed[partition].offset}
+    return render(
+        request,
+        "group.html",
+        group=group,
+        group_id=group_id,
+        rows=rows_of(request, lags),
+        lag=sum(each.lag or 0 for each in lags),
+        to=request.query_params.get("to", ""),
+        given=request.query_params,
+        error=error,
+        changed=changed,
+        changes=[f"{topic}:{number}:{offset}" for (topic, number), offset in changed.items()],
+    )
+
+
+async def _reset(request: Request, form: FormData) -> str:
+    """Takes exactly the offsets that the page has shown before."""
+    offsets = {}
+    for line in text_of(form, "changes").splitlines():
+        topic, partition, offset = line.rsplit(":", 2)
+        offsets[TopicPartition(topic, int(partition))] = int(offset)
+    group_id = request.path_params["group"]
+    await visit_of(request).admin().alter_consumer_group_offsets(group_id, offsets)
+    return f"The group {group_id} goes on from the new offsets in {len(offsets)} partitions."
+
+
+async def _delete(request: Request, form: FormData) -> str:
+    group_id = request.path_params["group"]
+    if text_of(form, "confirmation") != group_id:
+        raise ValueError("to delete the group with its offsets, type its name")
+    await visit_of(request).admin().delete_consumer_groups([group_id])
+    return f"The group {group_id} was deleted."
+
+
+_GROUP = "/groups/{group:path}"  # a name may have slashes
+ROUTES = [
+    Route("/groups", hurried(listing)),
+    Route(_GROUP, hurried(group_page)),
+    Route(f"{_GROUP}/offsets", change(_reset), methods=["POST"]),
+    Route(f"{_GROUP}/delete", change(_delete), methods=["POST"]),
+]

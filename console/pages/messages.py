@@ -1,0 +1,207 @@
+"""The records of a topic: search, live tail, export, and writing one by hand."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from dataclasses import asdict, replace
+from typing import Final
+
+from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+from starlette.routing import Route
+
+from ...client import AsyncProducer
+from ...client.consume.positions import LATEST
+from ...client.operations.units import timestamp_text
+from ...proto.errors import KafkaError
+from ...schemas.registry_client import RegistryError
+from ...schemas.wire_format import Part
+from ..records.contents import ShownRecord
+from ..records.field_filter import parse_filter
+from ..search import Query, Scanned, as_dict, search, tail
+from ..site import OFFSETS_MS_MAX, change, encoded, render, time_ms_of, visit_of
+
+_SHOWN_MAX: Final = 500
+_EXPORTED_MAX: Final = 100_000
+_INCOMPLETE: Final = "incomplete"
+_STARTS: Final = ("newest", "oldest", "offset", "time")
+
+
+def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
+    """:raises ValueError: a field has something else than a number, or the filter cannot be read"""
+    partition, at, limit = (given.get(name, "").strip() for name in ("partition", "at", "limit"))
+    start = given.get("start", _STARTS[0])
+    if start == "time" and not at.isdecimal():
+        at = str(time_ms_of(at))
+    for name, value in (("partition", partition), ("at", at), ("limit", limit)):
+        if value and not value.isdecimal():
+            raise ValueError(f"{name} must be a whole number, not {value!r}")
+    return Query(
+        topic=topic,
+        partition=int(partition) if partition else None,
+        start=start if start in _STARTS else _STARTS[0],
+        at=int(at or 0),
+        text=given.get("text", ""),
+        limit=min(int(limit or 50), limit_max),
+        fields=parse_filter(given.get("filter", "")),
+    )
+
+
+async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
+    """Partitions of the topic that a search would have to wait for: they have no leader, or it cannot answer.
+
+    :raises KafkaError: the topic does not exist, or the visitor may not see it
+    """
+    visit = visit_of(request)
+    (topic,) = await visit.admin().describe_topics([name])
+    led = {(name, each.partition) for each in topic.partitions} - await visit.desk.watcher.without_leader()
+    ends = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
+    return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in ends)
+
+
+async def page(request: Request) -> Response:
+    topic, scanned, error = request.path_params["topic"], Scanned(), ""
+    unreadable = await unreadable_partitions(request, topic)
+    records: list[ShownRecord] = []
+    query, desk = Query(topic), visit_of(request).desk
+    try:
+        query = replace(_query(topic, request.query_params, _SHOWN_MAX), without=unreadable)
+        records = [record async for record in search(desk.settings, query, scanned, desk.contents)]
+    except (KafkaError, ValueError) as refused:
+        error = str(refused)
+    records.sort(key=lambda record: (record.timestamp, record.offset), reverse=query.start == "newest")
+    return render(
+        request,
+        "messages.html",
+        topic=topic,
+        query=query,
+        given=request.query_params,
+        records=records[: query.limit],
+        scanned=scanned,
+        error=error,
+        hides=desk.contents.hides_in(topic),
+        encodes=desk.contents.encodes_in(topic),
+        time=time_text,
+    )
+
+
+def time_text(timestamp_ms: int) -> str:
+    """In UTC."""
+    return timestamp_text(timestamp_ms).replace("T", " ").removesuffix("+00:00")
+
+
+async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
+    """For a response that is streamed: once it has begun, it cannot become a page with an error."""
+    (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
+    try:
+        query = _query(topic.name, given, limit_max)
+    except ValueError as error:
+        raise HTTPException(400, str(error)) from None
+    if query.partition is not None and query.partition >= len(topic.partitions):
+        raise HTTPException(400, f"{topic.name} has no partition {query.partition}")
+    return replace(query, without=await unreadable_partitions(request, topic.name))
+
+
+async def live(request: Request) -> Response:
+    """Server-sent events, one for each new record."""
+    query, desk = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).desk
+
+    async def lines() -> AsyncIterator[str]:
+        yield ": connected\n\n"
+        with suppress(KafkaError):  # the browser connects again, and hears of it then
+            async for record in tail(desk.settings, query, desk.contents):
+                event = {"time": time_text(record.timestamp), **asdict(record)}
+                yield f"data: {json.dumps(event)}\n\n"
+
+    return StreamingResponse(lines(), media_type="text/event-stream")
+
+
+async def export(request: Request) -> Response:
+    """The records that a search finds, as a file. If any may be missing, its last line says why."""
+    kind, desk = request.path_params["kind"], visit_of(request).desk
+    query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
+
+    async def found() -> AsyncIterator[ShownRecord | str]:
+        scanned = Scanned()
+        try:
+            async for record in search(desk.settings, query, scanned, desk.contents):
+                yield record
+        except (KafkaError, ValueError) as error:
+            yield str(error)
+            return
+        if not scanned.is_complete or scanned.leaves_out_older:
+            yield "a file has only so many records; export the others from an offset or a time, or use klamm consume"
+        elif query.without and query.partition in (None, *query.without):
+            yield f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}"
+
+    return StreamingResponse(
+        _csv(found()) if kind == "csv" else _json(found()),
+        media_type="text/csv" if kind == "csv" else "application/x-ndjson",
+        headers={"Content-Disposition": f'attachment; filename="{query.topic}.{kind}"'},
+    )
+
+
+async def _json(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[str]:
+    async for record in records:
+        yield json.dumps({_INCOMPLETE: record} if isinstance(record, str) else as_dict(record)) + "\n"
+
+
+async def _csv(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[bytes]:
+    def line(*cells: object) -> bytes:
+        text = io.StringIO()
+        csv.writer(text).writerow([_harmless(str(cell)) for cell in cells])
+        return encoded(text.getvalue())
+
+    yield line("partition", "offset", "timestamp", "key", "value")
+    async for record in records:
+        if isinstance(record, str):
+            yield line("", "", "", _INCOMPLETE, record)
+            continue
+        key, value = ("" if each is None else each.text for each in (record.key, record.value))
+        yield line(record.partition, record.offset, record.timestamp, key, value)
+
+
+def _harmless(cell: str) -> str:
+    """Spreadsheets would run a cell that begins like a formula."""
+    return (
+        f"'{cell}"
+        if cell[:1] in ("=", "+", "@", "\t", "\r") or (cell[:1] == "-" and not cell[1:].isdecimal())
+        else cell
+    )
+
+
+async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes, str]:
+    """A typed key or value, and the name of the schema with which it was encoded."""
+    text, message = str(form.get(part, "")), str(form.get(f"{part}_message", "")).strip()
+    if "as_text" in form or (part == "key" and not text):
+        return text.encode(), ""
+    try:
+        return await visit_of(request).desk.contents.encode(request.path_params["topic"], part, text, message)
+    except (RegistryError, OSError) as error:
+        raise ValueError(f"the schema of the {part} is not known: {error}. You can write the text as it is") from None
+
+
+async def _send(request: Request, form: FormData) -> str:
+    partition = str(form.get("partition", "")).strip()
+    (key, _), (value, schema) = await _bytes_of(request, form, "key"), await _bytes_of(request, form, "value")
+    async with AsyncProducer(**visit_of(request).desk.settings) as producer:
+        written = await producer.send_and_wait(
+            request.path_params["topic"], value, key or None, partition=int(partition) if partition else None
+        )
+    encoding = f" Its value was encoded with {schema}." if schema else ""
+    return f"The record is in partition {written.partition} at offset {written.offset}.{encoding}"
+
+
+_MESSAGES = "/topics/{topic}/messages"
+ROUTES = [
+    Route(_MESSAGES, page),
+    Route(_MESSAGES, change(_send), methods=["POST"]),
+    Route(f"{_MESSAGES}/live", live),
+    Route(f"{_MESSAGES}.{{kind:str}}", export),
+]

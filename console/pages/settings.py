@@ -1,0 +1,91 @@
+"""Settings of groups, log levels of brokers, and subscriptions to client metrics. One page shows each of them."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from ...client import ConfigResource, ConfigResourceType
+from ..shown_settings import entered_value
+from ..site import change, hurried, render, rows_of, text_of, visit_of
+
+
+class _Kind(NamedTuple):
+    resource_type: ConfigResourceType
+    source: str  # of the values that are set on such a resource
+    title: str
+    note: str
+
+
+_KINDS: Final = {
+    "group": _Kind(
+        ConfigResourceType.GROUP,
+        "GROUP",
+        "Settings of the group",
+        "Those that begin with consumer. apply to members with group.protocol=consumer, from their next heartbeat.",
+    ),
+    "loggers": _Kind(
+        ConfigResourceType.BROKER_LOGGER,
+        "LOGGER",
+        "Log levels of broker",
+        "The levels are DEBUG, INFO, WARN, ERROR and FATAL. A change lasts until the broker restarts.",
+    ),
+    "client-metrics": _Kind(
+        ConfigResourceType.CLIENT_METRICS,
+        "CLIENT_METRICS",
+        "Subscription",
+        "It is only stored: Klamm asks no client for metrics. It exists as long as it has a setting.",
+    ),
+}
+
+
+async def listing(request: Request) -> Response:
+    kinds = {_KINDS[word].resource_type: word for word in ("group", "client-metrics")}
+    resources = await visit_of(request).admin().list_config_resources(kinds)
+    rows = [(kinds[each.resource_type], each.name) for each in resources]
+    return render(request, "configured.html", rows=rows_of(request, rows))
+
+
+def _resource(request: Request, configs: dict[str, str | None] | None = None) -> tuple[_Kind, ConfigResource]:
+    kind, name = _KINDS.get(request.path_params["kind"]), request.query_params.get("of", "")
+    if kind is None or not name:
+        raise HTTPException(404, "Name a group, a broker or a subscription.")
+    return kind, ConfigResource(kind.resource_type, name, configs)
+
+
+async def settings_page(request: Request) -> Response:
+    kind, resource = _resource(request)
+    settings = (await visit_of(request).admin().describe_configs([resource]))[resource]
+    wanted = request.query_params.get("name", "")
+    return render(
+        request,
+        "settings.html",
+        kind=kind,
+        name=resource.name,
+        action=f"/settings/{request.path_params['kind']}/set?of={quote(resource.name, safe='')}",
+        settings=sorted(
+            (each for each in settings if wanted.lower() in each.name.lower()),
+            key=lambda each: each.source != kind.source,
+        ),
+        wanted=wanted,
+    )
+
+
+async def _configure(request: Request, form: FormData) -> str:
+    key = text_of(form, "setting")
+    _, resource = _resource(request, {key: entered_value(key, form)})
+    await visit_of(request).admin().alter_configs([resource])
+    return f"{key} was changed."
+
+
+ROUTES = [
+    Route("/settings", hurried(listing)),
+    Route("/settings/{kind}", hurried(settings_page)),
+    Route("/settings/{kind}/set", change(_configure), methods=["POST"]),
+]

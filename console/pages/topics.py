@@ -1,0 +1,174 @@
+"""Topics: their partitions and settings, and how to change them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping
+from functools import partial
+
+from starlette.datastructures import FormData
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
+from ...client.consume.positions import EARLIEST, LATEST
+from ...client.operations.lag import partition_lags
+from ...client.operations.status.problems import fault_lines, note_lines, of_topic
+from ...client.operations.status.topic_state import topic_state
+from ...client.structs import ProblemList, TopicInfo
+from ..shown_settings import entered_value, topic_settings
+from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
+from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of
+from . import schemas
+
+
+async def _listed(request: Request) -> Rows[TopicInfo]:
+    wanted, internal = request.query_params.get("name", "").lower(), "internal" in request.query_params
+    topics = await visit_of(request).admin().describe_topics()
+    return rows_of(
+        request, [each for each in topics if wanted in each.name.lower() and (internal or not each.is_internal)]
+    )
+
+
+async def listing(request: Request) -> Response:
+    admin, topics = visit_of(request).admin(), await _listed(request)
+    offsets, sizes, readers = await asyncio.gather(
+        offsets_of(admin, topics.items), sizes_of(admin, topics.items), readers_of(admin)
+    )
+    return render(
+        request,
+        "topics.html",
+        topics=topics,
+        wanted=request.query_params.get("name", ""),
+        internal="internal" in request.query_params,
+        query=request.url.query,
+        state=partial(_state, request),
+        offsets=offsets,
+        sizes=sizes,
+        readers=readers,
+    )
+
+
+async def counts(request: Request) -> Response:
+    """For `rates.js`: the records of the topics in a list, or those of the one `topic`."""
+    admin, name = visit_of(request).admin(), request.query_params.get("topic")
+    topics = await admin.describe_topics([name]) if name else (await _listed(request)).items
+    offsets = await offsets_of(admin, topics)
+    found = {each.name: {"records": offsets.records(each), "written": offsets.written(each)} for each in topics}
+    return JSONResponse({"time_ms": time.monotonic() * 1000, "topics": found})
+
+
+def _reported(request: Request) -> ProblemList:
+    """What the nodes reported when the cluster was last looked at. A page does not wait for controllers."""
+    view = visit_of(request).desk.watcher.view
+    return ProblemList() if view is None else view.reported
+
+
+def _state(request: Request, topic: TopicInfo) -> str:
+    view = visit_of(request).desk.watcher.view
+    return topic_state(topic, () if view is None else view.full_brokers, _reported(request))
+
+
+def _lags(groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, int | None]]:
+    """Each group with its lag in one topic, or None if the end of a partition is unknown."""
+    lags = {name: [each.lag for each in partition_lags(groups[name], offsets.of)] for name in sorted(groups)}
+    return [(name, None if None in found else sum(filter(None, found))) for name, found in lags.items()]
+
+
+async def topic_page(request: Request) -> Response:
+    admin, name = visit_of(request).admin(), request.path_params["topic"]
+    (topic,) = await admin.describe_topics([name])
+    partitions = rows_of(request, topic.partitions)
+    offsets, sizes, readers, subjects = await asyncio.gather(
+        offsets_of(admin, [topic]), sizes_of(admin, [topic]), readers_of(admin), schemas.of_topic(request, name)
+    )
+    resource = ConfigResource(ConfigResourceType.TOPIC, name)
+    settings = await if_allowed(admin.describe_configs([resource]))
+    moves = await if_allowed(admin.list_partition_reassignments([(name, each.partition) for each in partitions.items]))
+    reported = of_topic(name, _reported(request))
+    return render(
+        request,
+        "topic.html",
+        faults=fault_lines(reported),
+        notes=note_lines(reported),
+        topic=topic,
+        state=_state(request, topic),
+        partitions=partitions,
+        records=offsets.records(topic),
+        size=sizes.get(name),
+        start_of=partial(offsets.at, name, time=EARLIEST),
+        end_of=partial(offsets.at, name, time=LATEST),
+        groups=rows_of(request, _lags(readers.by_topic.get(name, {}), offsets), "groups"),
+        subjects=subjects,
+        has_all_groups=readers.is_complete,
+        settings=None if settings is None else topic_settings(settings[resource]),
+        moves={partition.partition: each for partition, each in (moves or {}).items()},
+    )
+
+
+async def verify_page(request: Request) -> Response:
+    verifier, name = visit_of(request).desk.verifier, request.path_params["topic"]
+    return render(request, "verify.html", name=name, verifier=verifier if verifier.topic == name else None)
+
+
+async def _verify(request: Request, _: FormData) -> str:
+    visit_of(request).desk.verifier.start(request.path_params["topic"])
+    return ""
+
+
+async def _create(request: Request, form: FormData) -> str:
+    name = text_of(form, "name")
+    topic = NewTopic(name, number_of(form, "partitions"), number_of(form, "replication_factor"))
+    await visit_of(request).admin().create_topics([topic])
+    return f"The topic {name} was created."
+
+
+async def _delete(request: Request, form: FormData) -> str:
+    name = request.path_params["topic"]
+    if text_of(form, "confirmation") != name:
+        raise ValueError("to delete the topic with all its records, type its name")
+    await visit_of(request).admin().delete_topics([name])
+    return f"The topic {name} was deleted."
+
+
+async def _add_partitions(request: Request, form: FormData) -> str:
+    name, count = request.path_params["topic"], number_of(form, "partitions")
+    await visit_of(request).admin().create_partitions({name: NewPartitions(count)})
+    return f"The topic {name} has {count} partitions. Records with the same key may now go to another one."
+
+
+async def _configure(request: Request, form: FormData) -> str:
+    name, key = request.path_params["topic"], text_of(form, "setting")
+    value = entered_value(key, form)
+    await visit_of(request).admin().alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {key: value})])
+    return f"{key} has its default again." if value is None else f"{key} is now {form.get('value') or 'empty'}."
+
+
+async def _move(request: Request, form: FormData) -> str:
+    """Moves one partition to other brokers, or cancels that."""
+    partition = (request.path_params["topic"], number_of(form, "partition"))
+    if "cancel" in form:
+        await visit_of(request).admin().alter_partition_reassignments({partition: None})
+        return "The move was cancelled."
+    brokers = [part.strip() for part in text_of(form, "brokers").split(",")]
+    if not all(broker.isdecimal() for broker in brokers):
+        raise ValueError("name the brokers by their numbers, with commas in between")
+    await visit_of(request).admin().alter_partition_reassignments({partition: [int(broker) for broker in brokers]})
+    return f"Partition {partition[1]} moves to brokers {', '.join(brokers)}."
+
+
+_TOPIC = "/topics/{topic}"
+ROUTES = [
+    Route("/topics", listing),
+    Route("/topics", change(_create), methods=["POST"]),
+    Route("/topics.json", counts),
+    Route(_TOPIC, topic_page),
+    Route(f"{_TOPIC}/verify", verify_page),
+    Route(f"{_TOPIC}/verify", change(_verify), methods=["POST"]),
+    Route(f"{_TOPIC}/delete", change(_delete), methods=["POST"]),
+    Route(f"{_TOPIC}/partitions", change(_add_partitions), methods=["POST"]),
+    Route(f"{_TOPIC}/settings", change(_configure), methods=["POST"]),
+    Route(f"{_TOPIC}/moves", change(_move), methods=["POST"]),
+]

@@ -1,0 +1,230 @@
+"""Turns records into what people may see of them, and typed text into records. Nothing else reads their bytes."""
+
+from __future__ import annotations
+
+import copy
+import json
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from ...client import ConsumerRecord
+from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
+from ...schemas.registry_client import RegistryError, RegistrySettings
+from ...schemas.resolver import get_version
+from ...schemas.sandbox import Decoded, Job, Sandbox
+from ...schemas.schema import SchemaType
+from ...schemas.wire_format import Part, frame, subject_of, unframe
+from ..registry_access import RegistryAccess, with_login
+from .file_schemas import FileSchema
+from .masks import HIDDEN, TopicMask, hide, mask_of, mask_of_record
+from .settings import ConsoleSettings
+
+_BEGINNING_BYTES: Final = 64 * 1024
+"""What is shown of a large key or value. All of it would take the memory and the time of every visitor."""
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """A key or a value: text, the schema with which it was decoded, and why it could not be."""
+
+    text: str
+    schema: str = ""
+    problem: str = ""
+    link: str = ""
+    """The page of the schema, if it has one."""
+
+    @property
+    def data(self) -> Any:
+        """JSON if it is an object or a list, else the text."""
+        if self.text.lstrip()[:1] in ("{", "["):
+            try:
+                return json.loads(self.text, parse_constant=str, parse_float=_number)
+            except (ValueError, RecursionError):
+                pass
+        return self.text
+
+
+@dataclass(frozen=True, slots=True)
+class ShownRecord:
+    """A record without what is hidden. None: it has no key, or no value (a tombstone)."""
+
+    partition: int
+    offset: int
+    timestamp: int
+    key: Content | None
+    value: Content | None
+    headers: tuple[tuple[str, str], ...]
+
+    @property
+    def searched(self) -> str:
+        """All that a text is looked for in, in lower case."""
+        parts = [each.text for each in (self.key, self.value) if each is not None]
+        parts += [f"{name}={text}" for name, text in self.headers]
+        return "\n".join(parts).lower()
+
+
+class Contents:
+    """What visitors with the same login see of records and schemas."""
+
+    def __init__(self, settings: ConsoleSettings | None = None, of_cluster: RegistrySettings | None = None) -> None:
+        """A registry in `settings` comes before that of the cluster.
+
+        :raises ValueError, OSError: the URL of the registry, or a file for TLS, cannot be used
+        """
+        self._settings = settings or ConsoleSettings()
+        self._registry_settings = self._settings.registry or of_cluster
+        self._for_decoding = None if self._registry_settings is None else RegistryAccess(self._registry_settings)
+        self.registry = self._for_decoding
+        """For the schema pages and for writing records; None if these visitors have none."""
+        self.sandbox: Final = Sandbox()
+
+    def for_user(self, user: str, password: str) -> Contents:
+        """For a visitor who has logged in. It shares the sandbox, and needs no `close`.
+
+        A registry that is not known to have the cluster's users gets no visitor's password, and is only asked for the
+        schemas of records.
+        """
+        theirs, settings = copy.copy(self), self._registry_settings
+        if settings is None or "@" in settings.url or not settings.has_cluster_users:
+            theirs.registry = None
+        else:
+            theirs.registry = theirs._for_decoding = RegistryAccess(with_login(settings, user, password))
+        return theirs
+
+    @property
+    def decodes_by_id(self) -> bool:
+        """True if a registry is asked for the schemas that records name."""
+        return self._for_decoding is not None
+
+    async def close(self) -> None:
+        await self.sandbox.close()
+
+    def hides_in(self, topic: str) -> bool:
+        """True if parts of the topic's records are hidden."""
+        return mask_of(topic, self._settings.masks) != TopicMask()
+
+    def encodes_in(self, topic: str) -> bool:
+        """True if `encode` looks for a schema."""
+        schemas = self._settings.schemas_of(topic)
+        return any(each is not None for each in (self.registry, schemas.key, schemas.value))
+
+    async def show(self, topic: str, records: Sequence[ConsumerRecord]) -> list[ShownRecord]:
+        """Decodes and masks records of one topic."""
+        schemas = self._settings.schemas_of(topic)
+        masks = (mask_of_record(topic, record.headers, self._settings.masks) for record in records)
+        keys = await self._decode(topic, records, "key", schemas.key)
+        values = await self._decode(topic, records, "value", schemas.value)
+        return [
+            ShownRecord(
+                record.partition,
+                record.offset,
+                record.timestamp,
+                _masked(key, mask.key),
+                _masked(value, mask.value),
+                tuple((name, mask.header(name, shown(data))) for name, data in record.headers),
+            )
+            for record, mask, key, value in zip(records, masks, keys, values, strict=True)
+        ]
+
+    async def encode(self, topic: str, part: Part, text: str, message: str = "") -> tuple[bytes, str]:
+        """Returns the bytes for a typed key or value, and the name of the schema that has made them, if there is one.
+
+        :raises ValueError: the text does not fit the schema
+        :raises RegistryError: it is not known whether there is a schema
+        """
+        schemas = self._settings.schemas_of(topic)
+        if file := schemas.key if part == "key" else schemas.value:
+            data = await self._encoded(Job(file.schema, text.encode(), file.message), part, file.name)
+            return data.removeprefix(file.indexes), file.name
+        try:
+            latest = await self.registry.ask(get_version, subject_of(topic, part)) if self.registry else None
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+            latest = None
+        if latest is None:
+            return text.encode(), ""
+        name = f"version {latest.version} of {latest.subject}"
+        return frame(latest.id, await self._encoded(Job(latest.schema, text.encode(), message), part, name)), name
+
+    async def _encoded(self, job: Job, part: Part, name: str) -> bytes:
+        [encoded] = await self.sandbox.encode([job])
+        if encoded.problem:
+            raise ValueError(f"the {part} cannot be encoded with {name}: {encoded.problem}")
+        return encoded.data
+
+    async def _decode(
+        self, topic: str, records: Sequence[ConsumerRecord], part: Part, file: FileSchema | None
+    ) -> list[Content | None]:
+        """By the schema of the topic, or by those that the records name."""
+        prepared = [await self._prepare(topic, record, part, file) for record in records]
+        jobs = [job for _, job in prepared if job is not None]
+        try:
+            results = iter(await self.sandbox.decode(jobs) if jobs else ())
+        except OSError as error:
+            results = iter([Decoded(problem=str(error))] * len(jobs))
+        found = []
+        for content, job in prepared:
+            if content is not None and job is not None:
+                decoded = next(results)
+                content = replace(content, text=decoded.text or content.text, problem=decoded.problem)
+            found.append(content)
+        return found
+
+    async def _prepare(
+        self, topic: str, record: ConsumerRecord, part: Part, file: FileSchema | None
+    ) -> tuple[Content | None, Job | None]:
+        """What is shown if it is not decoded, and how to decode it."""
+        data = record.key if part == "key" else record.value
+        if data is None:
+            return None, None
+        text = shown(data)
+        if len(data) > USUAL_BATCH_BYTES_MAX:
+            return Content(text, problem=f"it has {len(data)} bytes; `klamm consume` prints all"), None
+        if file is not None:
+            return Content(text, file.name), Job(file.schema, file.indexes + data)
+        if self._for_decoding is None or (framed := unframe(data, record.headers, part)) is None:
+            return Content(text), None
+        subject = subject_of(topic, part)
+        try:
+            schema = await self._for_decoding.schema(framed.schema_id, subject)
+        except RegistryError as error:
+            return Content(text, problem=str(error)), None
+        if schema.type is SchemaType.JSON:  # it is readable even if it does not fit
+            text = shown(framed.data)
+        link = f"/schemas/ids/{framed.schema_id}?{urlencode({'subject': subject})}" if self.registry else ""
+        return Content(text, f"schema {framed.schema_id}", link=link), Job(schema, framed.data)
+
+
+def _number(text: str) -> float | str:
+    """JSON has no infinity, so a number that is too large stays text."""
+    return number if math.isfinite(number := float(text)) else text
+
+
+def _masked(content: Content | None, fields: frozenset[str]) -> Content | None:
+    if content is None or not fields:
+        return content
+    hidden = hide(HIDDEN if content.problem else content.data, fields)
+    text = hidden if isinstance(hidden, str) else json.dumps(hidden, ensure_ascii=False)
+    # The path of a field that does not fit can have the keys of a map in it.
+    problem = "the reason is hidden, too" if content.problem and content.schema else content.problem
+    return replace(content, text=text, problem=problem)
+
+
+def shown(data: bytes | None) -> str:
+    """Bytes as people can read them: text as it is, anything else in hexadecimal. Large ones are shortened."""
+    if data is None:
+        return ""
+    if len(data) > USUAL_BATCH_BYTES_MAX:
+        end = _BEGINNING_BYTES
+        while end > _BEGINNING_BYTES - 3 and 0x80 <= data[end] < 0xC0:  # not within a character of UTF-8
+            end -= 1
+        return f"{shown(data[:end])} ... (shortened from {len(data)} bytes)"
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return data.hex(" ")
+    return text if text.isprintable() or not any(c < " " and c not in "\t\r\n" for c in text) else data.hex(" ")

@@ -1,0 +1,108 @@
+"""Hides parts of records before anything else sees them: pages, searches, exports and the live view. Pure.
+
+A mask names topics, and for the value, the key and the headers either fields or `*`, which means all of it. `email` is
+a field of this name at any depth, `card.number` one that is directly in a field `card`. Upper and lower case are the
+same.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from ...proto import dead_letter_headers
+
+HIDDEN: Final = "***"
+ALL: Final = "*"
+_DEPTH_MAX: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Mask:
+    """One rule. `topics` is a shell pattern such as `customers-*`. The fields are in lower case."""
+
+    topics: str
+    value: frozenset[str] = frozenset()
+    key: frozenset[str] = frozenset()
+    headers: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class TopicMask:
+    """Everything that is hidden in one topic."""
+
+    value: frozenset[str] = frozenset()
+    key: frozenset[str] = frozenset()
+    headers: frozenset[str] = frozenset()
+
+    def header(self, name: str, text: str) -> str:
+        """The header as it may be shown."""
+        return HIDDEN if ALL in self.headers or name.lower() in self.headers else text
+
+
+def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
+    """Joins all rules for a topic."""
+    found = [mask for mask in masks if fnmatchcase(topic, mask.topics)]
+    return TopicMask(
+        frozenset().union(*(mask.value for mask in found)),
+        frozenset().union(*(mask.key for mask in found)),
+        frozenset().union(*(mask.headers for mask in found)),
+    )
+
+
+def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], masks: tuple[Mask, ...]) -> TopicMask:
+    """A dead letter is a copy, so the rules of the topic that it comes from hold for it, too. They do not hide where it
+    comes from, but its reason, which may quote the record.
+    """
+    sources = [(text or b"").decode(errors="replace") for name, text in headers if name == dead_letter_headers.TOPIC]
+    own = mask_of(topic, masks)
+    for source in (mask_of(each, masks) for each in sources):
+        if source != TopicMask():
+            names = (name.lower() for name, _ in headers if not name.startswith(dead_letter_headers.PREFIX))
+            hidden = {*(names if ALL in source.headers else source.headers), dead_letter_headers.MESSAGE}
+            own = TopicMask(own.value | source.value, own.key | source.key, own.headers | hidden)
+    return own
+
+
+def hide(content: Any, fields: frozenset[str]) -> Any:
+    """Returns JSON content without the values of these fields.
+
+    What is in no field, such as a text or the plain values of a list, is hidden: it could be anything.
+    """
+    return HIDDEN if ALL in fields else _hide(content, fields, "", 0)
+
+
+def _hide(content: Any, fields: frozenset[str], path: str, depth: int) -> Any:
+    if depth > _DEPTH_MAX:
+        return HIDDEN
+    if isinstance(content, dict):
+        kept = {}
+        for name, each in content.items():
+            inner = f"{path}.{name.lower()}"
+            kept[name] = HIDDEN if _is_hidden(inner, fields) else _hide(each, fields, inner, depth + 1)
+        return kept
+    if isinstance(content, list):
+        return [_hide(each, fields, path, depth + 1) for each in content]
+    if not path:
+        return HIDDEN
+    return _hide_in_text(content, fields, path, depth) if isinstance(content, str) else content
+
+
+def _hide_in_text(text: str, fields: frozenset[str], path: str, depth: int) -> str:
+    """A text can be JSON itself, as in envelopes. If that is broken, it is hidden if it may have one of the fields."""
+    if not text.lstrip().startswith(("{", "[", '"')):
+        return text
+    try:
+        inner = json.loads(text)
+    except (ValueError, RecursionError):
+        lower = text.lower()
+        return HIDDEN if any(field.rpartition(".")[2] in lower for field in fields) else text
+    return json.dumps(_hide(inner, fields, path, depth + 1), ensure_ascii=False)
+
+
+def _is_hidden(path: str, fields: frozenset[str]) -> bool:
+    """`path` begins with a dot."""
+    return any(path.endswith(f".{field}") for field in fields)

@@ -1,0 +1,77 @@
+"""Settings as people read them: with units, and sorted by how much they matter. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from ..client.operations.units import plain_value, readable_value, size_text
+from ..client.structs import ConfigEntry
+
+_LONG_MAX: Final = 2**63 - 1
+_NO_LIMIT: Final = "no limit"
+_NO_LIMIT_VALUES: Final = {
+    **dict.fromkeys(("flush.messages", "log.flush.interval.messages"), str(_LONG_MAX)),
+    "max.decompressed.message.bytes": str(2**31 - 9),  # the size of Java's largest array
+}
+"""Beside those of durations and sizes, which `readable_value` knows."""
+_COMMON: Final = ("retention.ms", "retention.bytes", "cleanup.policy", "min.insync.replicas", "max.message.bytes")
+
+
+class TopicSettings(NamedTuple):
+    """The parts of a topic's page, from top to bottom."""
+
+    changed: list[ConfigEntry]  # for the topic, or for all topics
+    common: list[ConfigEntry]
+    others: list[ConfigEntry]
+    without_effect: list[ConfigEntry]
+
+
+def topic_settings(entries: Iterable[ConfigEntry]) -> TopicSettings:
+    parts = TopicSettings([], [], [], [])
+    for entry in sorted(entries, key=lambda each: (each.source != "TOPIC", each.name)):
+        if entry.source != "DEFAULT":
+            parts.changed.append(entry)
+        elif _has_no_effect(entry):
+            parts.without_effect.append(entry)
+        else:
+            (parts.common if entry.name in _COMMON else parts.others).append(entry)
+    parts.common.sort(key=lambda each: _COMMON.index(each.name))
+    return parts
+
+
+def _has_no_effect(entry: ConfigEntry) -> bool:
+    return entry.documentation.startswith("It has no effect") or entry.name == "remote.storage.enable"
+
+
+def input_text(entry: ConfigEntry) -> str:
+    """What the field of a setting holds. `entered_value` makes the same value of it again."""
+    if entry.value == _NO_LIMIT_VALUES.get(entry.name):
+        return _NO_LIMIT
+    return readable_value(entry.name, entry.value) or entry.value
+
+
+def description_parts(entry: ConfigEntry) -> list[str]:
+    """Text and code by turns. Descriptions are Markdown, with links to pages that the console does not have."""
+    return re.sub(r"\[([^\]]+)\]\([^)]+\)", r"\1", entry.documentation).split("`")
+
+
+def size_hint(entry: ConfigEntry) -> str:
+    """Such as "about 1.05 MB", for a size that no unit says exactly. Otherwise empty."""
+    is_odd_size = entry.name.endswith(".bytes") and input_text(entry).isdecimal() and int(entry.value) > 1000
+    return f"about {size_text(int(entry.value))}" if is_odd_size else ""
+
+
+def entered_value(name: str, form: Mapping[str, object]) -> str | None:
+    """The value of the form "Set" as nodes take it; None for "Reset". :raises ValueError: its unit does not fit"""
+    if "reset" in form:
+        return None
+    text = str(form.get("value", ""))
+    if text.strip().lower() == _NO_LIMIT:
+        if name in _NO_LIMIT_VALUES:
+            return _NO_LIMIT_VALUES[name]
+        for number in ("-1", str(_LONG_MAX)):
+            if readable_value(name, number) == _NO_LIMIT:
+                return number
+    return plain_value(name, text)

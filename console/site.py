@@ -1,0 +1,227 @@
+"""What all pages of the console share: templates, the visit behind a request, forms and errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import wraps
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar
+from urllib.parse import quote, urlsplit
+
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
+
+from ..client.operations.units import duration_text, size_text
+from ..client.operations.wording import count_of, partition_list, time_span
+from ..deploy.machine.errors import DeployError
+from ..proto.errors import (
+    ClusterAuthorizationFailedError,
+    GroupAuthorizationFailedError,
+    KafkaError,
+    TopicAuthorizationFailedError,
+)
+from ..schemas.registry_client import RegistryError, RegistryUnavailableError
+from .shown_settings import description_parts, input_text, size_hint
+from .visitors import Notice, Visit
+
+Item = TypeVar("Item")
+
+STATIC: Final = Path(__file__).with_name("static")
+SECTIONS: Final = (
+    ("/", "Live"),
+    ("/topics", "Topics"),
+    ("/schemas", "Schemas"),
+    ("/groups", "Groups"),
+    ("/queues", "Queues"),
+    ("/transactions", "Transactions"),
+    ("/clients", "Clients"),
+    ("/brokers", "Brokers"),
+    ("/access", "Access"),
+    ("/learn", "Learn"),
+)
+
+_pages: Final = Environment(
+    loader=PackageLoader(__package__), autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True
+)
+
+
+_pages.filters["count"] = count_of
+_pages.filters["description_parts"] = description_parts
+_pages.filters["duration"] = duration_text
+_pages.filters["input_text"] = input_text
+_pages.filters["number"] = lambda number: "?" if number is None else f"{number:,}"
+_pages.filters["partition_list"] = partition_list
+_pages.filters["size"] = lambda size_bytes: "?" if size_bytes is None else size_text(int(size_bytes))
+_pages.filters["size_hint"] = size_hint
+_pages.filters["span"] = time_span
+_pages.filters["path"] = lambda text: quote(str(text), safe="")  # one segment of an address
+
+
+def visit_of(request: Request) -> Visit:
+    """The visit that the request belongs to. `app.py` lets no other request through."""
+    visit: Visit = request.state.visit
+    return visit
+
+
+def root_of(request: Request) -> str:
+    """What every address of the request's visit begins with; empty outside of a visit."""
+    return str(request.scope.get("root_path", ""))
+
+
+def render(request: Request, template: str, status: int = 200, **values: Any) -> Response:
+    """A page of the site."""
+    visit = getattr(request.state, "visit", None)
+    text = _pages.get_template(template).render(
+        sections=SECTIONS,
+        root=root_of(request),
+        path=request.url.path.removeprefix(root_of(request)),
+        visit=visit,
+        notice=Notice("") if visit is None else visit.take_notice(),
+        **values,
+    )
+    return HTMLResponse(encoded(text), status)
+
+
+def encoded(text: str) -> bytes:
+    """UTF-8. JSON in a record can have half of a character, which is then shown as it is written there."""
+    return text.encode("utf-8", "backslashreplace")
+
+
+REFUSALS: Final = (ClusterAuthorizationFailedError, GroupAuthorizationFailedError, TopicAuthorizationFailedError)
+
+
+async def if_allowed(response: Awaitable[Item]) -> Item | None:
+    """A part of a page that some visitors may not see: then it is None, and the rest of the page is shown."""
+    try:
+        return await response
+    except REFUSALS:
+        return None
+
+
+Page = Callable[[Request], Awaitable[Response]]
+
+
+def hurried(page: Page) -> Page:
+    """Ends a page soon if it does not get its answers while something is known to be broken, and says what that is."""
+
+    @wraps(page)
+    async def handle(request: Request) -> Response:
+        problem = visit_of(request).desk.watcher.problem
+        try:
+            async with asyncio.timeout(_HURRIED_S_MAX if problem else None):
+                return await page(request)
+        except TimeoutError:
+            raise HTTPException(502, f"The cluster does not answer this now. {problem}") from None
+
+    return handle
+
+
+_HURRIED_S_MAX: Final = 2.0
+OFFSETS_MS_MAX: Final = 1_500
+"""Pages leave out the offsets of leaders that need longer: they may hang, or lack the replicas to know them."""
+ROWS_MAX: Final = 100
+"""Of a table. More are on further pages."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rows(Generic[Item]):
+    """A part of a long list. The addresses lead to the parts before and after it, if there are any."""
+
+    items: Sequence[Item]
+    first: int  # counts from 1
+    total: int
+    previous: str | None
+    next: str | None
+
+    @property
+    def last(self) -> int:
+        return self.first + len(self.items) - 1
+
+
+def rows_of(request: Request, items: Sequence[Item], parameter: str = "page") -> Rows[Item]:
+    """The part of a list that `?page=2` or the like asks for. A number past the end gives the last part.
+
+    A second list on the same page needs another `parameter`.
+    """
+    asked = request.query_params.get(parameter, "1")
+    last = max(1, -(-len(items) // ROWS_MAX))
+    page = min(max(1, int(asked) if asked.isdecimal() and len(asked) < 10 else 1), last)
+    start = (page - 1) * ROWS_MAX
+
+    def address(other: int) -> str | None:
+        return f"?{request.url.include_query_params(**{parameter: other}).query}" if 1 <= other <= last else None
+
+    return Rows(items[start : start + ROWS_MAX], start + 1, len(items), address(page - 1), address(page + 1))
+
+
+Change = Callable[[Request, FormData], Awaitable[str]]
+
+
+def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
+    """Makes a handler for a form. `do` returns what to tell the user; then the page with the form comes again.
+
+    Forms of other sites are refused: they do not know the form's token.
+    """
+
+    @wraps(do)
+    async def handle(request: Request) -> Response:
+        visit = visit_of(request)
+        async with request.form(max_files=0, max_fields=200) as form:
+            check_form(visit, form)
+            try:
+                notice = Notice(await do(request, form))
+            except (KafkaError, RegistryUnavailableError) as error:
+                # A change can have many parts, and after a time-out nobody knows.
+                notice = Notice(f"That has failed, at least in part: {error}", is_error=True)
+            except (DeployError, RegistryError, ValueError, KeyError) as error:
+                reason = str(error.args[0] if isinstance(error, KeyError) else error)
+                notice = Notice(f"Nothing was changed: {reason}", is_error=True)
+            if "application/json" in request.headers.get("accept", ""):  # a script has sent it, and shows the notice
+                return JSONResponse(notice._asdict())
+            visit.notice = notice
+            return RedirectResponse(within(visit, str(form.get("next", "")) or request.headers.get("referer", "")), 303)
+
+    return handle
+
+
+def check_form(visit: Visit, form: FormData) -> None:
+    """:raises HTTPException: the form is not from a page of this visit"""
+    if form.get("token") != visit.form_token:
+        raise HTTPException(403, "This form is too old. Go back, load the page again, and repeat your change.")
+
+
+def within(visit: Visit, address: str) -> str:
+    """The same page among the addresses of this visit, so that nobody is sent to another site."""
+    parts = urlsplit(address)
+    path = f"{visit.root}/{parts.path.removeprefix(visit.root).lstrip('/')}"
+    return f"{path}?{parts.query}" if parts.query else path
+
+
+def text_of(form: FormData, name: str) -> str:
+    """A field of a form. :raises ValueError: it is empty"""
+    value = str(form.get(name, "")).strip()
+    if not value and name != "confirmation":
+        raise ValueError(f"the field {name.replace('_', ' ')!r} is empty")
+    return value
+
+
+def time_ms_of(text: str) -> int:
+    """Milliseconds since 1970 of a time in UTC. :raises ValueError: it is none"""
+    try:
+        return round(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
+    except ValueError:
+        raise ValueError(f"write the time like this: 2026-01-31T12:00 (not {text!r})") from None
+
+
+def number_of(form: FormData, name: str) -> int:
+    """A whole number in a form. :raises ValueError: it is none"""
+    value = text_of(form, name)
+    if not value.lstrip("-").isdecimal():
+        raise ValueError(f"{name.replace('_', ' ')!r} must be a whole number, not {value!r}")
+    return int(value)

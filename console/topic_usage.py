@@ -1,0 +1,105 @@
+"""How topics are used: their records, their size and their groups.
+
+A page must not wait for a broker that hangs. So each figure has a time limit, and is None if it is not known by then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from ..client import AsyncAdmin
+from ..client.consume.positions import EARLIEST, LATEST
+from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
+from ..client.operations.partitions import name_of
+from ..client.structs import OffsetAndMetadata, TopicInfo
+from ..proto.errors import KafkaError
+from ..proto.identifiers import TopicPartition
+from .site import OFFSETS_MS_MAX, if_allowed
+
+_GROUPS_AT_ONCE: Final = 16
+Committed = Mapping[TopicPartition, OffsetAndMetadata]
+
+
+@dataclass(frozen=True, slots=True)
+class Offsets:
+    """The first and the next offset of the partitions whose leaders have answered."""
+
+    of: Mapping[TopicPartition, OffsetsByTime]
+
+    def at(self, topic: str, partition: int, time: int) -> int | None:
+        return self.of.get(TopicPartition(topic, partition), {}).get(time)
+
+    def written(self, topic: TopicInfo) -> int | None:
+        """The sum of the end offsets. It grows by one for each record and each marker of a transaction."""
+        return self._sum(topic, LATEST)
+
+    def records(self, topic: TopicInfo) -> int | None:
+        """The offsets between start and end. They include markers, and records that compaction has removed."""
+        starts, ends = self._sum(topic, EARLIEST), self.written(topic)
+        return None if starts is None or ends is None else max(0, ends - starts)
+
+    def _sum(self, topic: TopicInfo, time: int) -> int | None:
+        found = [self.at(topic.name, each.partition, time) for each in topic.partitions]
+        return None if None in found else sum(each or 0 for each in found)
+
+
+@dataclass(slots=True)
+class Readers:
+    """The groups that have committed offsets in each topic, among those that the visitor may see."""
+
+    by_topic: dict[str, dict[str, dict[TopicPartition, OffsetAndMetadata]]] = field(default_factory=dict)
+    is_complete: bool = False
+
+    def add(self, group_id: str, committed: Committed) -> None:
+        for partition, offset in committed.items():
+            self.by_topic.setdefault(partition.topic, {}).setdefault(group_id, {})[partition] = offset
+
+    def of(self, topic: str) -> list[str]:
+        return sorted(self.by_topic.get(topic, ()))
+
+
+async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
+    led = [name_of(each) for topic in topics for each in topic.partitions if each.leader is not None]
+    with suppress(KafkaError):  # a topic has just been deleted, or the visitor has lost a right
+        return Offsets(await offsets_by_time_within(admin, led, [EARLIEST, LATEST], OFFSETS_MS_MAX))
+    return Offsets({})
+
+
+async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, int]:
+    """The bytes of one copy of each topic: of each partition, the largest replica. Unknown ones are left out."""
+    largest: dict[TopicPartition, int] = {}
+    with suppress(KafkaError, TimeoutError):  # it takes the right to describe the cluster
+        async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
+            by_broker = await admin.describe_log_dirs()
+        for log_dir in (each for log_dirs in by_broker.values() for each in log_dirs):
+            for partition, size in log_dir.log_sizes.items():
+                largest[partition] = max(size, largest.get(partition, 0))
+    sizes: Counter[str] = Counter()
+    for partition, size in largest.items():
+        sizes[partition.topic] += size
+    whole = (topic for topic in topics if all(name_of(each) in largest for each in topic.partitions))
+    return {topic.name: sizes[topic.name] for topic in whole}
+
+
+async def readers_of(admin: AsyncAdmin) -> Readers:
+    """No request names the groups of a topic, so every group is asked for its offsets."""
+    readers = Readers()
+    with suppress(KafkaError, TimeoutError):
+        async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
+            waiting = iter(await admin.list_consumer_groups())
+
+            async def ask_some() -> None:
+                for group in waiting:
+                    committed = await if_allowed(admin.list_consumer_group_offsets(group.group_id))
+                    readers.add(group.group_id, committed or {})
+
+            failures = await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)), return_exceptions=True)
+        for failure in filter(None, failures):
+            raise failure
+        readers.is_complete = True
+    return readers

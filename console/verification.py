@@ -1,0 +1,49 @@
+"""Compares the replicas of a topic in the background, so that a page can show the progress and then the result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from ..client.operations.verify.cluster import Progress, verify
+from ..client.operations.verify.findings import Verification
+from ..proto.errors import KafkaError
+from ..transport.cancellation import end_tasks
+
+
+class Verifier:
+    """Runs one verification at a time, and keeps the last one."""
+
+    def __init__(self, settings: Mapping[str, Any]) -> None:
+        """`settings` are those of the client."""
+        self._settings: Final = settings
+        self._task: asyncio.Task[None] | None = None
+        self.topic: str | None = None
+        self.progress = Progress(0.0, 0, 0)
+        self.result: Verification | None = None
+        self.error = ""
+
+    @property
+    def is_running(self) -> bool:
+        return self._task is not None and not self._task.done()
+
+    def start(self, topic: str) -> None:
+        """:raises ValueError: one is running"""
+        if self.is_running:
+            raise ValueError(f"the replicas of {self.topic} are being compared; wait until that is done")
+        self.topic, self.progress, self.result, self.error = topic, Progress(0.0, 0, 0), None, ""
+        self._task = asyncio.create_task(self._run(topic), name="verify-topic")
+
+    async def stop(self) -> None:
+        """Ends a verification that is running."""
+        await end_tasks(self._task)
+
+    async def _run(self, topic: str) -> None:
+        try:
+            self.result = await verify([topic], self._note, **self._settings)
+        except KafkaError as error:
+            self.error = str(error)
+
+    def _note(self, progress: Progress) -> None:
+        self.progress = progress

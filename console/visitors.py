@@ -1,0 +1,237 @@
+"""Who may use the console, and with which rights.
+
+The console has the rights of whoever started it, so a visitor must show the token in the address that it printed. With
+`--login`, visitors log in to the cluster as users of their own instead. Either way, a cookie then names the visit.
+
+Other web sites cannot use a visit: their requests come without the cookie (SameSite), their forms lack its token, and a
+name that they have pointed at this machine is refused.
+
+Browsers send a cookie to every port of its host. So the addresses of each visit begin with a random path, and its
+cookie is for that path alone. Another server on the host would have to know the path to get the cookie.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hmac
+import logging
+import secrets
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from ..client import AsyncAdmin
+from ..proto.errors import KafkaError
+from ..transport.cancellation import end_tasks
+from ..transport.login_rate_limit import Attempt, LoginBrake
+from .load import Load
+from .records.contents import Contents
+from .verification import Verifier
+from .watch.watcher import LocalNodes, Watcher
+
+logger = logging.getLogger(__name__)
+
+COOKIE: Final = "klamm_console"
+ROOTS: Final = "/visit/"
+VISIT_S_MAX: Final = 12 * 3600.0
+"""A visit ends after this time without a request. A live view that is open is one request."""
+VISITS_MAX: Final = 100
+"""Beyond that, the user with the most visits loses one."""
+_USER_LENGTH_MAX: Final = 255
+REQUEST_MS_MAX: Final = 8_000
+"""People do not wait longer than this for a page."""
+
+
+class TooManyLoginsError(Exception):
+    """Too many logins of this user or from this address have failed a short time ago."""
+
+
+class VisitEndedError(Exception):
+    """The visit has ended during one of its requests."""
+
+
+class Notice(NamedTuple):
+    """What the console has to say about the last change."""
+
+    text: str
+    is_error: bool = False
+
+
+class Desk:
+    """What all visitors with the same rights share: the connection to the cluster, its history, and the load."""
+
+    def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
+        """`settings` are those of the client."""
+        self.contents: Final = contents
+        self.settings: Final = {"client_id": "klamm-console", "request_timeout_ms": REQUEST_MS_MAX, **settings}
+        self.nodes: Final = nodes
+        self._admin: AsyncAdmin | None = None
+        self.watcher: Final = Watcher(self.admin, nodes)
+        self.load: Final = Load(settings, self.admin)
+        self.verifier: Final = Verifier(self.settings)
+        self._watching: asyncio.Task[None] | None = None
+
+    def admin(self) -> AsyncAdmin:
+        if self._admin is None:
+            self._admin = AsyncAdmin(**self.settings)
+        return self._admin
+
+    def begin(self) -> None:
+        """Begins to follow the cluster."""
+        if self._watching is None:
+            self._watching = asyncio.create_task(self.watcher.run(), name="watch-cluster")
+
+    async def close(self) -> None:
+        if self._watching is not None:
+            await end_tasks(self._watching)
+            if not self._watching.cancelled():
+                self._watching.result()
+        await self.load.stop()
+        await self.verifier.stop()
+        if self._admin is not None:
+            await self._admin.close()
+
+
+class Visit:
+    """One browser."""
+
+    def __init__(self, desk: Desk, user: str = "") -> None:
+        self.desk: Final = desk
+        self.user: Final = user  # empty: whoever started the console
+        self.form_token: Final = secrets.token_urlsafe(24)
+        self.notice = Notice("")  # shown once, on the next page
+        self.cookie: Final = secrets.token_urlsafe(32)
+        self.root: Final = f"{ROOTS}{secrets.token_urlsafe(12)}"
+        self._requests: dict[asyncio.Timeout, object] = {}  # under way, with their tasks
+        self._used_s = time.monotonic()
+
+    @contextlib.asynccontextmanager
+    async def request(self) -> AsyncIterator[None]:
+        """For the time of one request. :raises VisitEndedError: `end` has cancelled it"""
+        until_end = asyncio.timeout(None)
+        self._requests[until_end] = asyncio.current_task()
+        try:
+            async with until_end:
+                yield
+        except TimeoutError:
+            if until_end.expired():
+                raise VisitEndedError from None
+            raise
+        finally:
+            del self._requests[until_end]
+            self._used_s = time.monotonic()
+
+    def end(self) -> None:
+        """Cancels the requests under way, such as live views, except for the one that calls this."""
+        for until_end, task in self._requests.items():
+            if task is not asyncio.current_task():
+                until_end.reschedule(0)
+
+    @property
+    def idle_s(self) -> float:
+        """How long there was no request."""
+        return 0.0 if self._requests else time.monotonic() - self._used_s
+
+    def admin(self) -> AsyncAdmin:
+        return self.desk.admin()
+
+    def take_notice(self) -> Notice:
+        notice, self.notice = self.notice, Notice("")
+        return notice
+
+
+class Visitors:
+    """All visits."""
+
+    def __init__(
+        self,
+        settings: Mapping[str, Any],
+        nodes: LocalNodes | None,
+        *,
+        with_login: bool,
+        contents: Contents | None = None,
+    ) -> None:
+        """`settings` are those of the client. With a login, they lack user and password."""
+        self._contents = contents or Contents()
+        self.with_login: Final = with_login
+        self.token: Final = secrets.token_urlsafe(24)
+        self._tickets: set[str] = set()
+        self._brake = LoginBrake()
+        self._settings = settings
+        self._own = Desk(settings, nodes, self._contents)  # of whoever started the console
+        self._visits: dict[str, Visit] = {}
+
+    async def find(self, cookie: str) -> Visit | None:
+        """The visit that a cookie names, unless it has ended."""
+        visit = self._visits.get(cookie)
+        if visit is not None and visit.idle_s > VISIT_S_MAX:
+            await self.leave(cookie)
+            return None
+        return visit
+
+    def ticket(self) -> str:
+        """A token for one visit. For the command line of a browser: everybody on this machine can read it, as long as
+        the browser runs.
+        """
+        ticket = secrets.token_urlsafe(24)
+        self._tickets.add(ticket)
+        return ticket
+
+    async def enter_by_token(self, token: str) -> Visit | None:
+        """Begins a visit; None if the token is wrong, or if visitors must log in."""
+        if self.with_login:
+            return None
+        if token in self._tickets:
+            self._tickets.remove(token)
+        elif not hmac.compare_digest(token.encode(), self.token.encode()):
+            return None
+        return await self._enter(Visit(self._own))
+
+    async def log_in(self, user: str, password: str, address: str) -> Visit:
+        """Begins a visit as a user of the cluster. `address` is that of the browser.
+
+        :raises KafkaError: user or password are wrong, or the cluster does not answer
+        :raises TooManyLoginsError: the password was not tried
+        """
+        attempt = Attempt(time.monotonic(), user[:_USER_LENGTH_MAX], address)
+        if not self._brake.admit(attempt):
+            raise TooManyLoginsError("Too many logins have failed. Try again in a minute.")
+        settings = {**self._settings, "sasl_plain_username": user, "sasl_plain_password": password}
+        contents = self._contents.for_user(user, password)
+        desk = Desk(settings, None, contents)  # a user of the cluster may not kill its nodes
+        try:
+            await desk.admin().check_connection()
+        except BaseException as error:
+            if isinstance(error, KafkaError):
+                logger.warning("console_login_failed user=%r address=%r", attempt.user, address)
+            await desk.close()
+            raise
+        self._brake.succeeded(attempt)
+        return await self._enter(Visit(desk, user))
+
+    async def _enter(self, visit: Visit) -> Visit:
+        for old in tuple(self._visits.values()):
+            if old.idle_s > VISIT_S_MAX:
+                await self.leave(old.cookie)
+        while len(self._visits) >= VISITS_MAX:
+            counts = Counter(each.user for each in (*self._visits.values(), visit))
+            await self.leave(max((counts[each.user], each.idle_s, each.cookie) for each in self._visits.values())[2])
+        self._visits[visit.cookie] = visit
+        visit.desk.begin()
+        return visit
+
+    async def leave(self, cookie: str) -> None:
+        """Ends a visit, and its requests."""
+        visit = self._visits.pop(cookie, None)
+        if visit is not None:
+            visit.end()
+            if visit.desk is not self._own:
+                await visit.desk.close()
+
+    async def close(self) -> None:
+        for cookie in tuple(self._visits):
+            await self.leave(cookie)
+        await self._own.close()
+        await self._contents.close()

@@ -1,0 +1,253 @@
+"""Tells of damage, repair and waiting, from what the nodes have reported in two views of a cluster. Pure.
+
+Each event has the node's own message, which says what to do, after some sentences that explain the matter to a learner.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from ...client.operations.status.problems import subject_of
+from ...client.operations.wording import partition_list
+from ...client.structs import Problem, ProblemList
+from .view import Event
+
+
+class _Story(NamedTuple):
+    kind: str
+    title: str  # {who} is the node
+    why: str
+    lesson: str
+    over: str = ""  # the title when it has ended
+
+
+_STORIES: Final = {
+    "damaged": _Story(
+        "bad",
+        "{who} has found damaged records",
+        "A disk has changed or lost bytes. The broker never serves them, and goes on serving the rest of its log.",
+        "damage",
+        "the copy of {who} is whole again",
+    ),
+    "unrepairable": _Story(
+        "bad",
+        "{who} finds no whole copy of its damaged records",
+        "Consumers wait at this place, because skipping records in silence would be worse.",
+        "damage",
+        "the copy of {who} is whole again",
+    ),
+    "repaired": _Story(
+        "good",
+        "{who} has repaired damaged records",
+        "Its disk had changed or lost bytes. It has fetched just these records from another replica.",
+        "damage",
+    ),
+    "file_damaged": _Story(
+        "bad", "{who} has a damaged file", "Its checksum does not fit.", "damage", "the file of {who} is whole again"
+    ),
+    "log_failed": _Story(
+        "bad",
+        "the disk of {who} has failed",
+        "After a failed write, nobody knows what is on the disk. So the replica acknowledges nothing more.",
+        "damage",
+        "the log of {who} works again",
+    ),
+    "log_dir_failed": _Story(
+        "bad",
+        "a disk of {who} has failed or is full",
+        "Only the replicas on that disk are affected. Those on the broker's other disks go on.",
+        "damage",
+        "all disks of {who} work again",
+    ),
+    "file_rebuilt": _Story(
+        "good",
+        "{who} has rebuilt a file",
+        "The file was missing or wrong. It held nothing that could not be worked out again.",
+        "damage",
+    ),
+    "log_shortened": _Story(
+        "info",
+        "{who} has lost the end of its log",
+        "So it may lack acknowledged records, and is not trusted before its log was compared with the others.",
+        "waiting",
+    ),
+    "records_missing": _Story(
+        "bad",
+        "{who} lacks acknowledged records",
+        "Its log is shorter than it was. It waits for a leader that has the rest.",
+        "damage",
+        "{who} waits for missing records no longer",
+    ),
+    "records_lost": _Story(
+        "bad",
+        "{who} has lost records for good",
+        "Its log was damaged, and the leader has no copy. New records get their offsets.",
+        "damage",
+    ),
+    "settings_rejected": _Story(
+        "bad",
+        "{who} cannot use changed settings",
+        "It goes on with earlier values, or with those of its file.",
+        "waiting",
+        "{who} uses all its settings again",
+    ),
+    "conflict": _Story(
+        "bad",
+        "{who} has stopped following",
+        "To follow, it would have to delete acknowledged records, and its copy may be the last one.",
+        "waiting",
+        "{who} is no longer in conflict with the leader",
+    ),
+    "election_waits": _Story(
+        "bad",
+        "the election of a leader waits",
+        "No running replica is known to be whole, and a leader that lacks records would lose them.",
+        "waiting",
+        "the election waits no longer",
+    ),
+    "best_log_elected": _Story(
+        "good",
+        "the best log leads",
+        "No replica was known to be whole, so the active controller compared their logs.",
+        "waiting",
+    ),
+    "leader_unreachable": _Story(
+        "bad",
+        "other brokers cannot reach {who}",
+        "The controllers still hear it, but where it leads, nobody can copy its records.",
+        "cut-off",
+        "the other brokers reach {who} again",
+    ),
+    "set_aside": _Story(
+        "info",
+        "{who} has set records aside",
+        "It had to give them up in order to follow its leader. They are kept in a folder of their own.",
+        "waiting",
+    ),
+    "set_aside_dropped": _Story(
+        "info", "{who} has dropped records that were set aside", "The space for such records is limited.", "waiting"
+    ),
+    "records_given_up": _Story(
+        "bad",
+        "{who} skips damaged records from now on",
+        "No replica had a whole copy, and a person has decided to go on without them.",
+        "damage",
+    ),
+    "records_kept": _Story(
+        "info",
+        "{who} keeps records that its leader has deleted",
+        "By its own clock they are too new for retention, so it does not take the leader's word for it.",
+        "clocks",
+    ),
+    "settings_lost": _Story(
+        "info",
+        "the settings are lost",
+        "The metadata was rebuilt from the brokers' folders, which do not say how long records must be kept.",
+        "controllers",
+    ),
+    "log_outdated": _Story(
+        "bad",
+        "the log of {who} cannot be trusted",
+        "It could bring back what was deleted on the other replicas, or has lost the files that say whose it is.",
+        "waiting",
+        "{who} follows its leader again",
+    ),
+    "compaction_waits": _Story(
+        "info",
+        "compaction on {who} waits for another replica",
+        "The record that says that a key was deleted must stay until every replica has seen it.",
+        "waiting",
+    ),
+    "dead_letters_wait": _Story(
+        "info",
+        "{who} cannot write dead letters",
+        "A share group has given records up. They are kept until its dead-letter topic takes them.",
+        "waiting",
+        "{who} has no dead letters that wait",
+    ),
+    "access_closed": _Story(
+        "info",
+        "clients are denied until the ACLs are checked",
+        "The metadata was recovered, and may lack rules that kept somebody out.",
+        "controllers",
+    ),
+    "open_to_clients": _Story("info", "{who} asks its clients for no login", "", "words"),
+    "open_to_nodes": _Story("info", "{who} would take a stranger for a node", "", "words"),
+    "clock_off": _Story(
+        "bad",
+        "the clock of {who} is wrong",
+        "Retention deletes records by their age, so a wrong clock could delete new ones.",
+        "clocks",
+        "the clock of {who} is right again",
+    ),
+    "controllers_behind": _Story(
+        "bad",
+        "the controllers know less than a broker",
+        "They may have come back from an old copy. Following them would undo what has happened since.",
+        "controllers",
+        "the controllers are no longer behind",
+    ),
+}
+_OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
+
+
+def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
+    """What has begun, what was mended, and what has ended. Many partitions with the same story are one event."""
+    before = {_identity(each) for each in (*old.faults, *old.notices)}
+    begun = [each for each in (*new.faults, *new.notices) if _identity(each) not in before]
+    known = set(old.events)
+    happened = [each for each in new.events if each not in known]
+    for group in _grouped((*begun, *happened)):
+        story = _STORIES.get(group[0].kind, _OTHER)
+        yield Event(story.kind, _title(story.title, group), f"{story.why} {group[0].message}".strip(), story.lesson)
+    if new.faults_left_out:  # a fault that is no longer listed may only have been left out
+        return
+    lasting = {_identity(each) for each in new.faults}
+    superseded = {_identity(each)[1:] for each in (*begun, *happened)}
+    ended = [each for each in old.faults if _identity(each) not in lasting and _identity(each)[1:] not in superseded]
+    for group in _grouped(ended):
+        if (story := _STORIES.get(group[0].kind, _OTHER)).over:
+            yield Event("good", _title(story.over, group), "The problem is no longer reported.", story.lesson)
+
+
+def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int | None], bool]) -> ProblemList:
+    """Keeps what nodes reported that cannot be heard now, so that their silence is not told as good news.
+
+    :param is_silent: takes the id of a broker, or None for the controllers
+    """
+
+    def kept(earlier: Sequence[Problem], now: Sequence[Problem]) -> tuple[Problem, ...]:
+        silent = [each for each in earlier if is_silent(each.broker_id if each.controller_id is None else None)]
+        return tuple(dict.fromkeys((*silent, *now)))
+
+    return replace(
+        new,
+        faults=kept(old.faults, new.faults),
+        notices=kept(old.notices, new.notices),
+        events=kept(old.events, new.events),
+    )
+
+
+def _identity(problem: Problem) -> tuple[str, str | None, int | None, int | None]:
+    return problem.kind, problem.topic, problem.partition, problem.broker_id
+
+
+def _grouped(problems: Iterable[Problem]) -> Iterable[list[Problem]]:
+    groups: dict[tuple[str, int | None, bool], list[Problem]] = defaultdict(list)
+    for problem in problems:
+        groups[problem.kind, problem.broker_id, problem.topic is None].append(problem)
+    return groups.values()
+
+
+def _title(template: str, group: Sequence[Problem]) -> str:
+    first = group[0]
+    title = template.format(
+        who=f"controller {first.controller_id}" if first.broker_id is None else f"broker {first.broker_id}"
+    )
+    if first.topic is None:
+        return title[0].upper() + title[1:]
+    names = dict.fromkeys(subject_of(replace(each, broker_id=None)) for each in group)
+    return f"{partition_list(list(names))}: {title}"

@@ -1,0 +1,39 @@
+"""What the faults need of a listener, so that one piece of code applies them for Kafka's protocol, gRPC and HTTP."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import Protocol, TypeVar
+
+from ...proto.errors import ErrorCode
+from ..fault_rule import FaultRule
+from ..seen_request import SeenRequest
+
+Response = TypeVar("Response")
+
+
+class Call(Protocol[Response]):
+    """One request, and the ways to answer it. Each `rule` has the action `error`; `FaultRule.fails` says for what."""
+
+    def start(self) -> Awaitable[Response]:
+        """Begins the work. Batches must be appended before this returns, or in a task that it has created."""
+
+    def can_fail(self, rule: FaultRule) -> bool:
+        """False if the response has no place for the error, so that the client would not notice the fault."""
+
+    def refuse(self, rule: FaultRule) -> Awaitable[Response]:
+        """Like `start`, but the parts that get the error are not done."""
+
+    def with_error(self, response: Response, rule: FaultRule) -> Response:
+        """The response to work that was done, with the error in place of the results."""
+
+    def with_throttle(self, response: Response, pause_ms: int) -> Response:
+        """The response with this throttle time."""
+
+    def describe(self, request: SeenRequest, response: Response) -> SeenRequest:
+        """The request with what the response says: errors, offsets and the like."""
+
+
+def error_of(rule: FaultRule) -> ErrorCode:
+    """The error that a fault gives."""
+    return ErrorCode[rule.action.error or ErrorCode.UNKNOWN_SERVER_ERROR.name]

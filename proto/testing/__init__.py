@@ -1,1 +1,0 @@
-"""What the brokers of a test cluster and the process that controls them say to each other. Pure."""

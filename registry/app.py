@@ -1,0 +1,146 @@
+"""The registry's HTTP API, as an ASGI application. docs/reference/registry-api.md describes it.
+
+Starlette's router is not used: it matches the decoded path, in which the `%2F` of a subject looks like a separator.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+from urllib.parse import unquote
+
+from starlette.requests import ClientDisconnect
+from starlette.responses import Response
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from . import schema_routes as schemas
+from . import setting_routes as settings
+from . import subject_routes as subjects
+from .access import ALLOW_ALL, Access
+from .call import Call, Services
+from .decision_runner import DecisionRunner, Parser
+from .errors import Code, RegistryError
+from .store import Store
+from .subjects import context_named
+
+MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
+_RESPONSE_TYPES: Final = (MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
+_WILDCARD: Final = re.compile(r"(?:^|,)\s*(?:application/|\*/)?\*(?!/)")
+Handler = Callable[..., Awaitable[object]]
+
+_CONFIG: Final[Mapping[str, Handler]] = {
+    "GET": settings.get_config,
+    "PUT": settings.set_config,
+    "DELETE": settings.delete_config,
+}
+_MODE: Final[Mapping[str, Handler]] = {
+    "GET": settings.get_mode,
+    "PUT": settings.set_mode,
+    "DELETE": settings.delete_mode,
+}
+ROUTES: Final[Mapping[str, Mapping[str, Handler]]] = {
+    "/schemas/ids/{id}": {"GET": schemas.get_by_id},
+    "/schemas/ids/{id}/schema": {"GET": schemas.get_text},
+    "/schemas/ids/{id}/subjects": {"GET": schemas.list_subjects},
+    "/schemas/ids/{id}/versions": {"GET": schemas.list_versions},
+    "/schemas/guids/{guid}": {"GET": schemas.get_by_guid},
+    "/schemas/guids/{guid}/ids": {"GET": schemas.list_ids},
+    "/schemas/types": {"GET": schemas.list_types},
+    "/schemas": {"GET": schemas.list_schemas},
+    "/contexts": {"GET": schemas.list_contexts},
+    "/contexts/{context}": {"DELETE": schemas.delete_context},
+    "/subjects": {"GET": subjects.list_subjects},
+    "/subjects/{subject}": {"POST": subjects.look_up, "DELETE": subjects.delete_subject},
+    "/subjects/{subject}/metadata": {"GET": subjects.get_by_metadata},
+    "/subjects/{subject}/versions": {"GET": subjects.list_versions, "POST": subjects.register},
+    "/subjects/{subject}/versions/{version}": {"GET": subjects.get_version, "DELETE": subjects.delete_version},
+    "/subjects/{subject}/versions/{version}/schema": {"GET": subjects.get_text},
+    "/subjects/{subject}/versions/{version}/referencedby": {"GET": subjects.list_referrers},
+    "/compatibility/subjects/{subject}/versions": {"POST": subjects.check_compatibility},
+    "/compatibility/subjects/{subject}/versions/{version}": {"POST": subjects.check_compatibility},
+    "/config": _CONFIG,
+    "/config/{subject}": _CONFIG,
+    "/mode": _MODE,
+    "/mode/{subject}": _MODE,
+    "/": {"GET": settings.get_root, "POST": settings.get_root},
+    "/v1/metadata/id": {"GET": settings.get_cluster_id},
+    "/v1/metadata/version": {"GET": settings.get_server_version},
+    "/associations/resources/{namespace}/{topic}": {"GET": settings.list_associations},
+}
+"""A handler returns a value for JSON, a string, which is sent as it is, or None for no content."""
+_PATTERNS: Final = [(re.compile(re.sub(r"\{\w+\}", "([^/]+)", path.rstrip("/")) + "/?"), path) for path in ROUTES]
+_IN_CONTEXT: Final = re.compile(r"/contexts/([^/]+)(/.+)")
+_dump: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
+
+def create_app(store: Store, sandbox: Parser, access: Access = ALLOW_ALL) -> ASGIApp:
+    """The caller starts and closes the store and the sandbox. For metrics, a request's ASGI scope gets the key
+    `route`, with its key in `ROUTES`.
+    """
+    services = Services(store, DecisionRunner(sandbox), access)
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            return
+        media_type = MEDIA_TYPE
+        try:
+            media_type = _media_type(scope)
+            handler, arguments, context = _route(scope)
+            result = await handler(Call(services, scope, receive, context), *arguments)
+        except RegistryError as error:
+            await error_response(error, media_type)(scope, receive, send)
+        except ClientDisconnect:
+            pass
+        else:
+            await _respond(result, media_type, send)
+
+    return app
+
+
+def error_response(error: RegistryError, media_type: str = MEDIA_TYPE) -> Response:
+    """The response that clients expect for an error."""
+    body = _dump({"error_code": error.code.value, "message": error.message})
+    return Response(body, error.code.status, media_type=media_type)
+
+
+def _media_type(scope: Scope) -> str:
+    """The most specific type that `Accept` names: a general HTTP library may parse only the one that it asked for."""
+    accepted = b",".join([value for name, value in scope["headers"] if name == b"accept"]).decode("latin-1").lower()
+    for each in _RESPONSE_TYPES:
+        if each in accepted:
+            return each
+    if not accepted or _WILDCARD.search(accepted):
+        return MEDIA_TYPE
+    raise RegistryError(Code.NOT_ACCEPTABLE, f"The registry responds with JSON. Send 'Accept: {MEDIA_TYPE}'.")
+
+
+async def _respond(result: object, media_type: str, send: Send) -> None:
+    status, headers, body = 204, [], b""
+    if result is not None:
+        status, body = 200, (result if isinstance(result, str) else _dump(result)).encode(errors="replace")
+        headers = [(b"content-length", b"%d" % len(body)), (b"content-type", media_type.encode())]
+    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await send({"type": "http.response.body", "body": body})
+
+
+def _route(scope: Scope) -> tuple[Handler, list[str], str | None]:
+    path, context = scope["raw_path"].decode("latin-1"), None
+    if inner := _IN_CONTEXT.fullmatch(path):
+        context, path = context_named(_decoded(inner[1])), inner[2]
+    for pattern, route in _PATTERNS:
+        if match := pattern.fullmatch(path):
+            scope["route"], handlers = route, ROUTES[route]
+            handler = handlers.get("GET" if scope["method"] == "HEAD" else scope["method"])
+            if handler is None:
+                raise RegistryError(Code.METHOD_NOT_ALLOWED, f"This path takes {', '.join(handlers)}.")
+            return handler, [_decoded(each) for each in match.groups()], context
+    raise RegistryError(Code.NO_SUCH_ROUTE, "There is no such path. In a subject, write '/' as %2F.")
+
+
+def _decoded(segment: str) -> str:
+    try:
+        return unquote(segment, errors="strict")
+    except UnicodeDecodeError:
+        raise RegistryError(Code.BAD_REQUEST, "The path is not valid UTF-8.") from None

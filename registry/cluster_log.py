@@ -1,0 +1,175 @@
+"""The topic `_schemas` on a cluster, through the SDK."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Final
+
+from ..client import (
+    AsyncAdmin,
+    AsyncConsumer,
+    AsyncProducer,
+    ConfigResource,
+    KafkaError,
+    NewTopic,
+    OffsetOutOfRangeError,
+    TopicAlreadyExistsError,
+    TopicInfo,
+    TopicPartition,
+    UnknownTopicOrPartitionError,
+)
+from .log import LogError, LogInfo, LogRecord, UnusableTopicError
+from .records import CLEANUP_HEADERS
+
+logger = logging.getLogger(__name__)
+
+TOPIC: Final = "_schemas"
+_TOPIC_CONFIGS: Final = {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"}
+_TOMBSTONE_RETENTION_MS_MIN: Final = 1000
+_ATTEMPT_MS: Final = 3000
+_CHECK_S: Final = 1.0
+_POLL_MS: Final = 500
+_RESCUE: Final = (
+    "This instance now serves what it had read, and takes no changes. Save the schemas with `klamm schemas export`, "
+    "restart all instances, and import them."
+)
+
+
+class ClusterLog:
+    """A `Log`. `client_arguments` are those that all clients take; -1 replicas means the cluster's default."""
+
+    def __init__(self, client_arguments: Mapping[str, Any], topic: str = TOPIC, replication_factor: int = -1) -> None:
+        arguments: dict[str, Any] = {"client_id": "klamm-registry", **client_arguments}
+        self._topic = topic
+        self._partition = TopicPartition(topic, 0)
+        self._replication_factor = replication_factor
+        self._admin = AsyncAdmin(**arguments)
+        self._consumer = AsyncConsumer(
+            **arguments, auto_offset_reset="none", max_poll_records=5000, max_partition_fetch_bytes=8 * 1024 * 1024
+        )
+        # No retries, not even idempotent ones: a second copy of a record would be void, and would replace the first in
+        # the next compaction. The store tries again with a new key.
+        self._producer = AsyncProducer(
+            **arguments,
+            retries=0,
+            batch_size=2048,  # a batch of tombstones that the topic finds too large would be refused every time
+            enable_idempotence=False,
+            allow_auto_create_topics=False,
+            max_block_ms=_ATTEMPT_MS,
+            delivery_timeout_ms=_ATTEMPT_MS,
+        )
+        self._topic_id = ""
+        self._position: int | None = None
+        self._loss: str | None = None
+
+    async def open(self) -> LogInfo:
+        """Creates the topic, or checks it. After an error, it can be called again.
+
+        :raises UnusableTopicError: the topic has other settings than it needs
+        :raises KafkaError: the cluster cannot be reached, or refuses
+        """
+        topic = await self._find_or_create()
+        self._topic_id = topic.topic_id.hex
+        retention_ms = await self._check_settings(topic)
+        cluster = await self._admin.describe_cluster()
+        await self._producer.start()
+        await self._consumer.start()
+        self._consumer.assign([self._partition])
+        return LogInfo(cluster.cluster_id, self._topic_id, retention_ms / 1000)
+
+    async def end_offset(self) -> int:
+        """See `Log`."""
+        async with self._errors():
+            return (await self._consumer.end_offsets([self._partition], _ATTEMPT_MS))[self._partition]
+
+    async def read(self, offset: int) -> tuple[Sequence[LogRecord], int]:
+        """See `Log`."""
+        async with self._errors():
+            if offset != self._position:
+                self._consumer.seek(self._partition, offset)
+            self._position = None
+            records = (await self._consumer.poll(_POLL_MS)).get(self._partition, [])
+            self._position = await self._consumer.position(self._partition, _ATTEMPT_MS)
+            return records, self._position
+
+    async def append(self, key: bytes, value: bytes) -> int:
+        """See `Log`."""
+        async with self._errors():
+            return (await self._producer.send_and_wait(self._topic, value, key, partition=0)).offset
+
+    async def clean_up(self, keys: Sequence[bytes]) -> None:
+        """See `Log`."""
+        async with self._errors():
+            for sent in [await self._producer.send(self._topic, None, key, CLEANUP_HEADERS, 0) for key in keys]:
+                await sent
+
+    async def close(self) -> None:
+        """See `Log`."""
+        await asyncio.gather(self._producer.close(timeout=0), self._consumer.close(), self._admin.close())
+
+    async def _find_or_create(self) -> TopicInfo:
+        with suppress(UnknownTopicOrPartitionError):
+            return (await self._admin.describe_topics([self._topic]))[0]
+        with suppress(TopicAlreadyExistsError):
+            await self._admin.create_topics([NewTopic(self._topic, 1, self._replication_factor, {}, _TOPIC_CONFIGS)])
+        for _ in range(_ATTEMPT_MS // 20):  # the broker that is asked may not know it yet
+            with suppress(UnknownTopicOrPartitionError):
+                return (await self._admin.describe_topics([self._topic]))[0]
+            await asyncio.sleep(0.02)
+        return (await self._admin.describe_topics([self._topic]))[0]
+
+    async def _check_settings(self, topic: TopicInfo) -> int:
+        """Returns `delete.retention.ms`."""
+        name = self._topic
+        if len(topic.partitions) != 1:
+            raise UnusableTopicError(
+                f"The topic {name} has {len(topic.partitions)} partitions, and the registry needs exactly one. "
+                "If it holds nothing of value, delete it: the registry then creates it."
+            )
+        (entries,) = (await self._admin.describe_configs([ConfigResource("TOPIC", name)])).values()
+        settings = {entry.name: entry.value for entry in entries}
+        if settings["cleanup.policy"] != "compact":
+            end = (await self._admin.list_offsets({self._partition: -1}))[self._partition]
+            if end is None or end.offset > 0:
+                raise UnusableTopicError(
+                    f"The topic {name} has cleanup.policy={settings['cleanup.policy']}, which deletes old schemas. "
+                    "Check that none is lost yet, and set cleanup.policy=compact."
+                )
+            # A client has had it created by asking for it. It never had a record, so nothing can be lost.
+            logger.warning("registry_topic_made_compacted topic=%s", name)
+            await self._admin.alter_configs([ConfigResource("TOPIC", name, _TOPIC_CONFIGS)])
+        retention_ms = int(settings["delete.retention.ms"])
+        if retention_ms < _TOMBSTONE_RETENTION_MS_MIN:
+            raise UnusableTopicError(
+                f"The topic {name} has delete.retention.ms={retention_ms}, too short to read it in that time. "
+                f"Set at least {_TOMBSTONE_RETENTION_MS_MIN}."
+            )
+        return retention_ms
+
+    @asynccontextmanager
+    async def _errors(self) -> AsyncIterator[None]:
+        if self._loss is not None:
+            raise UnusableTopicError(self._loss)
+        try:
+            yield
+        except OffsetOutOfRangeError as error:
+            self._loss = f"The topic {self._topic} has lost records: {error}. {_RESCUE}"
+            raise UnusableTopicError(self._loss) from None
+        except KafkaError as error:
+            await self._check_identity()
+            raise LogError(str(error)) from None
+
+    async def _check_identity(self) -> None:
+        try:
+            async with asyncio.timeout(_CHECK_S):
+                (topic,) = await self._admin.describe_topics([self._topic])
+        except UnknownTopicOrPartitionError:  # not final: a broker that has just started may be wrong
+            raise UnusableTopicError(f"The topic {self._topic} was deleted. {_RESCUE}") from None
+        except (KafkaError, TimeoutError):
+            return  # the caller reports the first error
+        if topic.topic_id.hex != self._topic_id:
+            self._loss = f"The topic {self._topic} was deleted and created again. {_RESCUE}"
+            raise UnusableTopicError(self._loss)

@@ -1,0 +1,126 @@
+"""Finds out who sends a request: by Basic, a bearer token or a certificate. The brokers decide; this remembers.
+
+Only different guesses count as failed logins. So an application that repeats an old password does not lock out others
+at its address. Whoever must wait gets no answer from the cache either, which would tell a right guess from a wrong one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hmac
+import logging
+import secrets
+import time
+from collections.abc import Callable
+from typing import Final
+
+from ..cluster.process.bounded_log import BoundedLog
+from ..proto.access_control import ANONYMOUS
+from ..proto.errors import KafkaError
+from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginBrake
+from ..transport.shielding import shielded
+from .brokers import Brokers, Caller, Credentials, LoginRefusedError
+from .errors import Code, RegistryError
+from .expiring import Expiring
+
+logger = logging.getLogger(__name__)
+
+REFUSAL_S_MAX: Final = 1.0
+"""How long a refusal is remembered: what an operator has just allowed should work."""
+_LOGINS_MAX: Final = 10_000
+_CHECKS_AT_ONCE_MAX: Final = 8
+"""Fewer than the failures that the brake allows, because it counts checks that are under way."""
+_HEADER_LENGTH_MAX: Final = 16 * 1024
+_USER_LENGTH_MAX: Final = 255
+_HOW: Final = "Log in as a user of the cluster: with Basic authentication, a bearer token or a client certificate"
+
+
+class Logins:
+    """Lives on one event loop. It keeps no passwords or tokens, only keyed hashes of them."""
+
+    def __init__(self, brokers: Brokers, cache_s: float, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self.failures = 0
+        self._brokers = brokers
+        self._cache_s = cache_s
+        self._now_s = monotonic_s
+        self._key = secrets.token_bytes(32)
+        self._outcomes: Expiring[bytes, Caller | str] = Expiring(_LOGINS_MAX)  # a text: why it was refused
+        self._counted: Expiring[bytes, bool] = Expiring(_LOGINS_MAX)  # wrong ones that the brake knows of
+        self._under_way: dict[bytes, asyncio.Task[Caller | str]] = {}
+        self._places = asyncio.Semaphore(_CHECKS_AT_ONCE_MAX)
+        self._brake = LoginBrake()
+        self._log = BoundedLog(logger)
+
+    async def caller(self, authorization: str | None, certificate: bytes | None, host: str) -> Caller:
+        """The header counts before the certificate. :raises RegistryError: the client is not let in"""
+        if authorization is None and certificate is None:
+            if self._brokers.needs_login:
+                raise RegistryError(Code.UNAUTHORIZED, _HOW)
+            return Caller(ANONYMOUS, host)
+        credentials = Credentials(certificate=certificate or b"") if authorization is None else _parse(authorization)
+        shown = (host, credentials.user, credentials.password, credentials.bearer, credentials.certificate)
+        digest = hmac.digest(self._key, repr(shown).encode(), "sha256")
+        # Tokens and certificates have no user before they are checked, so only the limit of the address applies.
+        attempt = Attempt(self._now_s(), credentials.user[:_USER_LENGTH_MAX] or digest.hex(), host)
+        if self._brake.must_wait(attempt):
+            raise _too_many()
+        outcome = self._outcomes.get(digest, attempt.time_s) or await self._check_once(digest, credentials, attempt)
+        if isinstance(outcome, str):
+            raise RegistryError(Code.UNAUTHORIZED, outcome)
+        return outcome
+
+    async def _check_once(self, digest: bytes, credentials: Credentials, attempt: Attempt) -> Caller | str:
+        """Requests with the same credentials share one check."""
+        task = self._under_way.get(digest)
+        if task is None:
+            task = self._under_way[digest] = asyncio.create_task(self._check(digest, credentials, attempt))
+            task.add_done_callback(lambda _: self._under_way.pop(digest))
+        return await shielded(task)
+
+    async def _check(self, digest: bytes, credentials: Credentials, attempt: Attempt) -> Caller | str:
+        async with self._places:
+            attempt = attempt._replace(time_s=self._now_s())
+            is_new = not self._counted.get(digest, attempt.time_s)
+            if is_new and not self._brake.admit(attempt):
+                raise _too_many()
+            try:
+                caller = Caller(await self._brokers.principal_of(credentials), attempt.address)
+            except LoginRefusedError as error:
+                self._note_failure(digest, credentials, attempt, str(error), is_new=is_new)
+                return str(error)
+            except KafkaError as error:
+                self._brake.withdraw(attempt)
+                self._log.warning("registry_login_not_checked error=%s", error)
+                raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the login now; try again") from None
+        self._brake.succeeded(attempt)
+        self._counted.discard(digest)
+        self._outcomes.put(digest, caller, attempt.time_s + self._cache_s)
+        return caller
+
+    def _note_failure(self, digest: bytes, credentials: Credentials, attempt: Attempt, why: str, is_new: bool) -> None:
+        self.failures += 1
+        self._outcomes.put(digest, why, attempt.time_s + min(self._cache_s, REFUSAL_S_MAX))
+        if is_new:
+            self._counted.put(digest, True, attempt.time_s + WINDOW_S)
+        user = credentials.user[:_USER_LENGTH_MAX]
+        self._log.warning("registry_login_failed user=%r address=%s reason=%s", user, attempt.address, why)
+
+
+def _too_many() -> RegistryError:
+    return RegistryError(Code.TOO_MANY_LOGINS, "Too many logins have failed. Try again in a minute")
+
+
+def _parse(authorization: str) -> Credentials:
+    """:raises RegistryError: it is neither Basic (RFC 7617) nor Bearer (RFC 6750)"""
+    scheme, _, value = authorization.strip().partition(" ")
+    if value and len(value) <= _HEADER_LENGTH_MAX:
+        if scheme.lower() == "bearer":
+            return Credentials(bearer=value.strip())
+        try:
+            user, _, password = base64.b64decode(value.strip(), validate=True).decode().partition(":")
+        except ValueError:
+            user = password = ""
+        if scheme.lower() == "basic" and user and password:
+            return Credentials(user, password)
+    raise RegistryError(Code.UNAUTHORIZED, f"The Authorization header is not valid. {_HOW}")

@@ -1,0 +1,99 @@
+"""Middleware in front of the API: refuses cross-site requests, checks the login, and counts requests.
+
+A page in a browser can send requests to any address, also to loopback, and with a login that the browser remembers.
+It cannot read the responses, unless it has pointed its own name at the registry (DNS rebinding). So changes that come
+from a page are refused, and so are foreign names at a registry on loopback that asks for no login.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Collection
+from typing import Final
+
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ..cluster.process.monitoring.http_listener import is_foreign_host
+from ..schemas.registry_client import READY_PATH
+from .access import CLIENT
+from .app import error_response
+from .errors import Code, RegistryError
+from .logins import Logins
+from .metrics import RequestMetrics
+
+CALLER: Final = "klamm.caller"
+"""The key of the `Caller` in the scope of a request. It is None if everybody may do everything."""
+CERTIFICATE: Final = "klamm.certificate"
+IS_LOOPBACK: Final = "klamm.is_loopback"
+"""The listener sets these two: the client's verified certificate, and whether only this machine can connect."""
+_PORT: Final = re.compile(r":[0-9]*$")
+_HEADERS: Final = [(b"x-content-type-options", b"nosniff"), (b"cache-control", b"no-store")]
+_EXTRA_HEADERS: Final = {
+    Code.UNAUTHORIZED: {"WWW-Authenticate": 'Basic realm="Klamm", charset="UTF-8"'},
+    Code.TOO_MANY_LOGINS: {"Retry-After": "60"},
+}
+
+
+def with_readiness(app: ASGIApp, not_ready: Callable[[], str | None]) -> ASGIApp:
+    """Adds `/readyz`, for those who know only the registry's URL. It needs no login, so it does not give the reason."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        chosen = app
+        if scope["path"] == READY_PATH and scope["method"] in ("GET", "HEAD"):
+            refusal = RegistryError(Code.UNAVAILABLE, "It is not ready; its log says why")
+            chosen = JSONResponse({}) if not_ready() is None else error_response(refusal)
+        await chosen(scope, receive, send)
+
+    return serve
+
+
+class RequestMiddleware:
+    """An ASGI application in front of the API."""
+
+    def __init__(
+        self, app: ASGIApp, logins: Callable[[], Logins | None], names: Collection[str], metrics: RequestMetrics
+    ) -> None:
+        """`logins` returns None while everybody may do everything. `names` are the registry's own, in lower case."""
+        self._app = app
+        self._logins = logins
+        self._names = names
+        self._metrics = metrics
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        began_s, status = time.monotonic(), 500
+
+        async def send_with_headers(message: Message) -> None:
+            nonlocal status
+            if message["type"] == "http.response.start":
+                status = message["status"]
+                message = {**message, "headers": [*message.get("headers", ()), *_HEADERS]}
+            await send(message)
+
+        try:
+            await (await self._refusal(scope) or self._app)(scope, receive, send_with_headers)
+        finally:
+            self._metrics.observe(scope["method"], status, time.monotonic() - began_s)
+
+    async def _refusal(self, scope: Scope) -> ASGIApp | None:
+        headers, logins = dict(reversed(scope["headers"])), self._logins()  # the first of each name
+        given, certificate = headers.get(b"authorization"), scope.get(CERTIFICATE)
+        authorization = None if given is None else given.decode("latin-1")
+        try:
+            if b"origin" in headers and scope["method"] not in ("GET", "HEAD"):
+                raise RegistryError(Code.FORBIDDEN, "Web pages may not change the registry; send no Origin header")
+            host = scope["client"][0] if scope.get("client") else ""
+            scope[CALLER] = None if logins is None else await logins.caller(authorization, certificate, host)
+            scope[CLIENT] = scope[CALLER].principal if logins is not None and (authorization or certificate) else host
+            if scope.get(IS_LOOPBACK) and (logins is None or not (authorization or certificate)):
+                self._check_host(headers.get(b"host", b"").decode("latin-1"))
+        except RegistryError as error:
+            response = error_response(error)
+            response.headers.update(_EXTRA_HEADERS.get(error.code, {}))
+            return response
+        return None
+
+    def _check_host(self, host: str) -> None:
+        if is_foreign_host(_PORT.sub("", host), *self._names):
+            raise RegistryError(Code.MISDIRECTED, "Ask for localhost, or add this name to the setting host.name")

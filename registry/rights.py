@@ -1,0 +1,99 @@
+"""Which ACLs of the cluster apply to a subject (docs/operations/registry.md has the table), and a short memory of the
+answers.
+
+`T-key` and `T-value` follow the topic T. All other subjects, such as Protobuf imports and record names, are shared:
+serializers use them for any topic. So every producer may create one, and every producer and consumer may read it. To
+change one takes the right on a topic with its name, which need not exist.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import time
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final
+
+from ..cluster.process.bounded_log import BoundedLog
+from ..proto.access_control import CLUSTER_NAME, Operation, ResourceType
+from ..proto.errors import KafkaError
+from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH
+from .access import Action
+from .brokers import Brokers, Caller, Right
+from .errors import Code, RegistryError
+from .expiring import Expiring
+from .logins import REFUSAL_S_MAX
+from .middleware import CALLER
+from .subjects import split
+
+logger = logging.getLogger(__name__)
+
+_DECISIONS_MAX: Final = 100_000
+_OF_TOPIC: Final = re.compile(rf"([a-zA-Z0-9._-]{{1,{MAX_TOPIC_NAME_LENGTH}}})-(?:key|value)")
+_NOT_IN_TOPIC: Final = re.compile(r"[^a-zA-Z0-9._-]")
+_OPERATIONS: Final = {
+    Action.READ: (Operation.READ, Operation.WRITE),  # producers look their schemas up
+    Action.WRITE: (Operation.WRITE,),
+    Action.EVOLVE: (Operation.WRITE,),
+    Action.DELETE: (Operation.DELETE,),
+    Action.CONFIGURE: (Operation.ALTER_CONFIGS,),
+}
+
+
+def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
+    """The rights of which a caller needs one. None stands for the registry, or a whole context. Pure."""
+    if subject is None:
+        needed = Operation.DESCRIBE_CONFIGS if action is Action.READ else Operation.ALTER_CONFIGS
+        return (Right(needed, ResourceType.CLUSTER, CLUSTER_NAME),)
+    name = split(subject)[1]
+    topic: str | None
+    if of_topic := _OF_TOPIC.fullmatch(name):
+        topic = of_topic[1]
+    elif action in (Action.READ, Action.WRITE):
+        topic = None
+    else:
+        topic = _NOT_IN_TOPIC.sub("_", name[:MAX_TOPIC_NAME_LENGTH])
+    return tuple(Right(operation, ResourceType.TOPIC, topic) for operation in _OPERATIONS[action])
+
+
+class ClusterAccess:
+    """The `Access` of a registry that applies the cluster's ACLs."""
+
+    def __init__(self, brokers: Brokers, cache_s: float, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._brokers = brokers
+        self._cache_s = cache_s
+        self._now_s = monotonic_s
+        self._decisions: Expiring[tuple[Caller, Right], bool] = Expiring(_DECISIONS_MAX)
+        self._log = BoundedLog(logger)
+
+    async def allowed(
+        self, scope: Mapping[str, Any], action: Action, subjects: Collection[str | None]
+    ) -> Collection[str | None]:
+        """See `Access.allowed`."""
+        caller: Caller | None = scope[CALLER]
+        if caller is None:
+            return subjects
+        needed = {each: rights_for(action, each) for each in subjects}
+        held = await self._held(caller, needed.values())
+        allowed = {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
+        if action not in (Action.READ, Action.EVOLVE):  # these are also asked where nothing is refused
+            for subject in needed.keys() - allowed:
+                self._log.info("registry_denied user=%s host=%s action=%s subject=%r", *caller, action, subject)
+        return allowed
+
+    async def _held(self, caller: Caller, choices: Collection[tuple[Right, ...]]) -> set[Right]:
+        """Rights that the caller has. The brokers are asked only about choices of which none is known to be held."""
+        now_s = self._now_s()
+        known = {right: self._decisions.get((caller, right), now_s) for rights in choices for right in rights}
+        open_choices = (rights for rights in choices if not any(map(known.get, rights)))
+        asked = list({right for rights in open_choices for right in rights if known[right] is None})
+        try:
+            answers = await self._brokers.allowed(caller, asked)
+        except KafkaError as error:
+            self._log.warning("registry_rights_not_checked error=%s", error)
+            raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the rights now; try again") from None
+        for right, is_held in zip(asked, answers, strict=True):
+            known[right] = is_held
+            lifetime_s = self._cache_s if is_held else min(self._cache_s, REFUSAL_S_MAX)
+            self._decisions.put((caller, right), is_held, now_s + lifetime_s)
+        return {right for right, is_held in known.items() if is_held}

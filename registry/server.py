@@ -1,0 +1,201 @@
+"""The registry as a process: waits for the cluster, loads the topic, serves the API, and says whether it can work."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from starlette.types import ASGIApp
+
+from ..cluster.process.log_format import report_waiting
+from ..cluster.process.monitoring.metrics import Family, counter, gauge
+from ..proto.client_warnings.libraries import KIT_CLIENT_PREFIX
+from ..proto.errors import (
+    ClusterAuthorizationFailedError,
+    InvalidReplicationFactorError,
+    KafkaConfigurationError,
+    KafkaError,
+)
+from ..schemas.sandbox import Sandbox
+from ..transport.cancellation import end_tasks
+from .app import create_app
+from .brokers import Brokers
+from .cluster_log import ClusterLog
+from .listener import Listeners
+from .log import LogError, UnusableTopicError
+from .logins import Logins
+from .metrics import RequestMetrics, store_families
+from .middleware import RequestMiddleware, with_readiness
+from .rights import ClusterAccess
+from .settings import RegistrySettings
+from .store import Store
+
+if TYPE_CHECKING:
+    from .faults import RegistryAgent
+
+logger = logging.getLogger(__name__)
+
+_RETRY_S: Final = 0.25
+_FIRST_RETRY_S: Final = 0.02
+_PATIENCE_S: Final = 3.0
+"""Brokers that were started at the same time may need this long. Until then it tries often, and does not warn."""
+_REMIND_S: Final = 30.0
+_PROBE_S: Final = 2.0
+_NEW_OBJECTS_AT_START: Final = 1_000_000
+_NO_DESCRIBE: Final = "the registry's user needs Describe on the cluster, to ask for its clients' rights"
+
+
+class RegistryServer:
+    """A `Node` of cluster/process/node_main.py. Create it on its event loop."""
+
+    failure: Final = None  # after the start, it waits out whatever goes wrong, and is not ready
+    left_logs_open: Final = False
+
+    def __init__(self, settings: RegistrySettings, control_socket: Path | None = None) -> None:
+        """Only the registry of a test cluster has a `control_socket`."""
+        self._agent: RegistryAgent | None = None
+        if control_socket is not None:
+            from .faults import RegistryAgent
+
+            self._agent = RegistryAgent(control_socket)
+            # Brokers neither show its requests to the test, nor aim faults at them.
+            settings = replace(settings, client={**settings.client, "client_id": f"{KIT_CLIENT_PREFIX}-registry"})
+        self._settings = settings
+        self._brokers = Brokers(settings.client, settings.password_mechanism)
+        self._logins = Logins(self._brokers, settings.cache_ms / 1000)
+        log = ClusterLog(settings.client, settings.topic, settings.replication_factor or -1)
+        self._store = Store(log, default_level=settings.compatibility, bytes_max=settings.stored_bytes_max)
+        self._sandbox = Sandbox()
+        self._listeners = Listeners(settings)
+        self._requests = RequestMetrics()
+        self._stop = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._problem: str | None = "starting"
+
+    async def start_or_stop(self) -> str | None:
+        """:raises OSError, KafkaError: a port, a certificate, the login or the topic cannot be used"""
+        self._listeners.hold()
+        self._sandbox.start()  # while the topic is loaded, so that the first schema need not wait for it
+        loading, stopping = asyncio.create_task(self._load()), asyncio.create_task(self.wait_for_stop())
+        self._tasks += loading, stopping
+        await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
+        if self._stop.is_set():
+            return None
+        loading.result()
+        self._warn_of_open_listeners()
+        if self._agent is not None:
+            await self._agent.start()
+        app = self._app() if self._agent is None else self._agent.wrap(self._app())
+        self._listeners.serve(with_readiness(app, self.not_ready))
+        self._problem = None
+        if not self._settings.is_open:
+            self._tasks.append(asyncio.create_task(self._watch_brokers()))
+        return f"url={','.join(map(str, self._listeners.urls))}"
+
+    def request_stop(self) -> None:
+        self._stop.set()
+
+    async def wait_for_stop(self) -> None:
+        await self._stop.wait()
+
+    async def stop(self) -> None:
+        self._stop.set()
+        await end_tasks(*self._tasks)
+        if self._agent is not None:
+            await self._agent.stop()  # first, because the listeners would wait for requests that a fault holds
+        await self._listeners.stop()
+        await asyncio.gather(self._store.close(), self._sandbox.close(), self._brokers.close())
+
+    def not_ready(self) -> str | None:
+        if self._stop.is_set():
+            return "stopping"
+        unread = None if self._store.is_reachable else f"the topic {self._settings.topic} cannot be read"
+        return self._problem or self._store.problem or unread
+
+    def metrics(self) -> Iterator[Family]:
+        yield gauge("klamm_registry_ready", "1 if /readyz says so.", int(self.not_ready() is None))
+        yield gauge("klamm_registry_connections", "Open connections of clients.", len(self._listeners.connections))
+        yield counter("klamm_registry_failed_logins_total", "Logins that the cluster refused.", self._logins.failures)
+        yield from self._requests.families()
+        yield from store_families(self._store)
+
+    def _app(self) -> ASGIApp:
+        settings = self._settings
+        api = create_app(self._store, self._sandbox, ClusterAccess(self._brokers, settings.cache_ms / 1000))
+        names = {*settings.host_names, *(each.address.host.lower() for each in settings.listeners)}
+        return RequestMiddleware(api, self._logins_if_needed, names, self._requests)
+
+    def _logins_if_needed(self) -> Logins | None:
+        return self._logins if self._brokers.is_secure and not self._settings.is_open else None
+
+    async def _load(self) -> None:
+        """Waits as long as it takes for a cluster that may come up, but not for settings that are wrong."""
+        remind_at_s = patient_until_s = time.monotonic() + _PATIENCE_S
+        while True:
+            try:
+                await self._brokers.probe(with_rights=not self._settings.is_open)
+                with _making_long_lived_objects():
+                    await self._store.start()
+                return
+            except ClusterAuthorizationFailedError:
+                raise KafkaConfigurationError(f"{_NO_DESCRIBE}; add it with `klamm acls add`") from None
+            except UnusableTopicError as error:
+                raise KafkaConfigurationError(str(error)) from None
+            except (KafkaError, LogError) as error:
+                if isinstance(error, KafkaError) and not _may_pass(error):
+                    raise KafkaConfigurationError(f"the cluster refuses the registry: {error}") from None
+                self._problem = f"waiting for the cluster: {error}"
+            if time.monotonic() >= remind_at_s:
+                remind_at_s = time.monotonic() + _REMIND_S
+                logger.warning("registry_waits reason=%s", self._problem)
+                report_waiting(self._problem)
+            await asyncio.sleep(_FIRST_RETRY_S if time.monotonic() < patient_until_s else _RETRY_S)
+
+    async def _watch_brokers(self) -> None:
+        """Also notices if the cluster begins to check ACLs."""
+        while True:
+            await asyncio.sleep(_PROBE_S)
+            problem = None
+            try:
+                await self._brokers.probe(with_rights=True)
+            except ClusterAuthorizationFailedError:
+                problem = _NO_DESCRIBE
+            except KafkaError as error:
+                problem = f"the brokers do not answer the registry: {error}"
+            if problem is not None and self._problem is None:
+                logger.warning("registry_not_ready reason=%s", problem)
+            self._problem = problem
+
+    def _warn_of_open_listeners(self) -> None:
+        is_open, tls = self._logins_if_needed() is None, self._settings.tls
+        for url in self._listeners.urls:
+            has_gate = url.scheme == "https" and tls is not None and tls.client_auth is ssl.CERT_REQUIRED
+            if is_open and not has_gate and (self._brokers.is_secure or not url.address.is_loopback):
+                logger.warning("registry_is_open url=%s reason=whoever reaches it may change and delete schemas", url)
+            elif not is_open and url.scheme == "http" and not url.address.is_loopback:
+                logger.warning("registry_without_tls url=%s reason=passwords can be read on the network", url)
+
+
+@contextmanager
+def _making_long_lived_objects() -> Iterator[None]:
+    """Garbage collections would take a quarter of the time to load the schemas, and later stall requests."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_NEW_OBJECTS_AT_START, *thresholds[1:])
+    try:
+        yield
+        gc.freeze()
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+def _may_pass(error: KafkaError) -> bool:
+    """While a cluster starts, it may have too few brokers for the topic."""
+    return error.retriable or isinstance(error, InvalidReplicationFactorError)

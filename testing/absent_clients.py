@@ -1,0 +1,40 @@
+"""Which clients are gone, by the brokers' reports of their last requests (`broker/faults/time_travel/clients.py`).
+Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+HEARTBEAT_MS_MAX: Final = 7_000
+"""Within this time a healthy member finds its new coordinator and sends a heartbeat. They send one every 3 to 5 s."""
+
+Member = tuple[str, str]
+"""Group id and member id."""
+
+
+def absent_members(looks: Collection[Mapping[str, Any]]) -> tuple[dict[Member, str], list[Member]]:
+    """Returns the members that are "closed" or "held", and those of which it is too early to tell."""
+    requests = sorted(
+        (began, group, member, state) for look in looks for group, member, began, state in look["members"]
+    )
+    last_states = {(group, member): state for _, group, member, state in requests}
+    absent: dict[Member, str] = {}
+    unknown: list[Member] = []
+    for group, member, quiet_ms, is_connected in (each for look in looks for each in look["coordinated"]):
+        state = last_states.get((group, member), "moved")
+        if state == "moved" and is_connected is None and quiet_ms < HEARTBEAT_MS_MAX:
+            unknown.append((group, member))
+        elif state in ("closed", "held"):
+            absent[group, member] = state
+        elif state == "moved" and not is_connected:
+            absent[group, member] = "closed"
+    return absent, unknown
+
+
+def closed_producers(looks: Collection[Mapping[str, Any]]) -> list[str]:
+    """The transactional ids whose producers have closed the connections of their last requests to all brokers."""
+    states = [(name, state) for look in looks for name, _, state in look["producers"]]
+    is_open = {name for name, state in states if state in ("alive", "held")}
+    return sorted({name for name, state in states if state == "closed"} - is_open)

@@ -1,0 +1,119 @@
+"""Turns the topics and lists that a test names into the two sides of a check (`delivery_checks.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeAlias, TypedDict, Unpack
+
+from ..client.operations.wording import did_you_mean
+from .delivery_checks import DeliveryError, Item, Side, check_counts, check_order
+from .kit_client import KitClient
+from .record import Record
+from .topic import AsyncTopic, Topic, described
+from .waiting import wait_for
+
+Items: TypeAlias = str | Topic | AsyncTopic | Iterable[Any]
+"""A topic or its name, or a list of anything, such as records or rows."""
+Reader: TypeAlias = Callable[[Any], Any]
+
+
+class Identities(TypedDict, total=False):
+    """How a check matches sources with results."""
+
+    source: Reader
+    """Returns the identity of a source, such as an order's id. Default: a record's JSON or text; a row itself."""
+    result: Reader
+    """Returns the identity of the source that a result belongs to. The same default."""
+    names: tuple[str, str]
+    """What messages call sources and results, as in ("orders", "rows"). Default: the names of the topics."""
+
+
+class Assertions:
+    """The checks of `Kit`. They read each topic to its present end, and do not wait for the program."""
+
+    _client: KitClient
+
+    def assert_exactly_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
+        """Asserts that each source has one result, and each result a source. Each side is a topic or a list.
+
+            klamm.assert_exactly_once("orders", "invoices", source=id_of, result=order_of)
+
+        Sources with the same identity count as one.
+
+        :raises AssertionError: such as "order 7 has 2 invoices"
+        """
+        __tracebackhide__ = True
+        check_counts(*self._sides(sources, results, None, identities), may_repeat=False)
+
+    def assert_at_least_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
+        """Like `assert_exactly_once`, but a source may have several results."""
+        __tracebackhide__ = True
+        check_counts(*self._sides(sources, results, None, identities), may_repeat=True)
+
+    def assert_in_order(
+        self,
+        sources: Items,
+        results: Items | None = None,
+        *,
+        by: Reader | None = None,
+        **identities: Unpack[Identities],
+    ) -> None:
+        """Asserts that the results are in the order of their sources. With one side only, its identities must rise.
+
+        `by` gets a result and returns what has an order of its own, such as its key. Records of different partitions
+        are never compared, and of repeated results only the first.
+
+        :raises AssertionError: such as "invoice 3 came after invoice 5"
+        """
+        __tracebackhide__ = True
+        if results is not None:
+            check_order(*self._sides(sources, results, by, identities))
+        else:
+            identity = identities.get("result", identities.get("source"))
+            check_order(None, _side(self._client, sources, identity, _names(identities)[1], "results", by))
+
+    def _sides(self, sources: Items, results: Items, by: Reader | None, given: Identities) -> tuple[Side, Side]:
+        __tracebackhide__ = True
+        source_name, result_name = _names(given)
+        return (
+            _side(self._client, sources, given.get("source"), source_name, "sources"),
+            _side(self._client, results, given.get("result"), result_name, "results", by),
+        )
+
+
+def _names(given: Identities) -> tuple[str | None, str | None]:
+    known = Identities.__annotations__
+    for name in given.keys() - known.keys():
+        raise TypeError(f"there is no argument {name!r}{did_you_mean(name, known)}; there are {', '.join(known)}")
+    return given.get("names", (None, None))
+
+
+def _side(
+    client: KitClient, items: Items, identity: Reader | None, name: str | None, default: str, by: Reader | None = None
+) -> Side:
+    __tracebackhide__ = True
+    if isinstance(items, str | Topic | AsyncTopic):
+        topic = default = items if isinstance(items, str) else items.name
+        if wait_for(lambda: described(client, topic), "a broker") is None:
+            raise DeliveryError(f"there is no topic {topic!r}", only_lost=True)
+        items = Topic(client, topic).records()
+    elif isinstance(items, bytes | Mapping) or not isinstance(items, Iterable):
+        raise TypeError(f"the {default} must be a topic, its name or a list, not {type(items).__name__}")
+    return Side(name or default, [_item(each, identity or _content, by) for each in items])
+
+
+def _item(each: Any, identity: Reader, by: Reader | None) -> Item:
+    partition, offset = (each.partition, each.offset) if isinstance(each, Record) else (None, None)
+    return Item(identity(each), partition, offset, None if by is None else by(each))
+
+
+def _content(each: Any) -> Any:
+    """The value as `Topic.seed` would have got it."""
+    if not isinstance(each, Record):
+        return each
+    for form in ("json", "text"):
+        try:
+            return getattr(each, form)
+        except ValueError:
+            continue
+    return each.value

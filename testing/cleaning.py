@@ -1,0 +1,145 @@
+"""Removes what a test has left in a cluster: open transactions, groups, topics, and the rules that it changed."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
+from ..proto.errors import (
+    GroupIdNotFoundError,
+    NonEmptyGroupError,
+    TopicAlreadyExistsError,
+    UnknownMemberIdError,
+    UnknownTopicOrPartitionError,
+)
+from ..proto.identifiers import TopicPartition
+from .cluster_rules import Rules, read_rules, restore_rules
+from .kit_client import CHANGE_TIMEOUT_MS, SCHEMAS_TOPIC, KitClient
+from .topic import ensure_topic
+from .waiting import wait_for
+
+if TYPE_CHECKING:
+    from ..client.admin import Admin
+    from ..client.structs import TopicInfo
+
+_REMOVALS_MAX: Final = 3
+"""How often the members of a group are removed before they count as still running."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Kept:
+    """What was there at one moment, and outlives the tests."""
+
+    topics: frozenset[str] = frozenset()
+    groups: frozenset[str] = frozenset()
+    rules: Rules = field(default_factory=Rules)
+
+
+@dataclass(slots=True)
+class Baseline:
+    """What a cluster has between two tests."""
+
+    kept: list[Kept]
+    """The last one counts. The first is the new cluster."""
+    empty_topics: dict[str, NewTopic] = field(default_factory=dict)
+    """They are there, without records."""
+
+
+def snapshot(client: KitClient, baseline: Baseline) -> Kept:
+    """Returns what the cluster has now, without the topics that begin each test empty."""
+    topics = frozenset(topic.name for topic in user_topics(client)) - baseline.empty_topics.keys()
+    return Kept(topics, frozenset(group_ids(client.admin)), read_rules(client))
+
+
+def clean(client: KitClient, baseline: Baseline) -> None:
+    """Brings the cluster back to the baseline. Warns of consumers that still run."""
+    wait_for(lambda: restore_rules(client, baseline.kept[-1].rules), "settings and rights to be restored")
+    wait_for(lambda: _abort_transactions(client), "open transactions to end")
+    for name in sorted(wait_for(lambda: group_ids(client.admin), "the list of groups") - baseline.kept[-1].groups):
+        if not wait_for(partial(_delete_group, client.admin, name), f"group {name!r} to be deleted"):
+            warnings.warn(f"a consumer of group {name!r} is still running: close it in the test", stacklevel=1)
+    if wait_for(lambda: _restore_topics(client, baseline), "topics to be deleted"):
+        client.await_metadata()
+
+
+def user_topics(client: KitClient) -> list[TopicInfo]:
+    """All topics but those of the brokers, such as __consumer_offsets, and that of the cluster's schema registry."""
+    topics = client.admin.describe_topics()
+    of_registry = SCHEMAS_TOPIC if client.cluster.layout.registries else None  # now: it may have started meanwhile
+    return [topic for topic in topics if not topic.is_internal and topic.name != of_registry]
+
+
+def group_ids(admin: Admin) -> set[str]:
+    """The names of all groups."""
+    return {group.group_id for group in admin.list_consumer_groups(complete=True)}
+
+
+def shapes(admin: Admin, topics: Collection[TopicInfo]) -> dict[str, NewTopic]:
+    """Returns what would create these topics again."""
+    resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
+    configs = admin.describe_configs(resources)
+    return {
+        topic.name: NewTopic(
+            topic.name,
+            len(topic.partitions),
+            len(topic.partitions[0].replicas),
+            topic_configs={entry.name: entry.value for entry in configs[resource] if entry.source == "TOPIC"},
+        )
+        for topic, resource in zip(topics, resources, strict=True)
+    }
+
+
+def _abort_transactions(client: KitClient) -> object:
+    client.admin.fence_producers(each.transactional_id for each in client.admin.list_transactions(("Ongoing",)))
+    return client.look_for_markers()
+
+
+def _delete_group(admin: Admin, name: str) -> bool:
+    """Removes members whose consumers the test has not closed, too. Returns False if they keep coming back."""
+    for _ in range(_REMOVALS_MAX):
+        try:
+            admin.delete_consumer_groups([name])
+        except GroupIdNotFoundError:  # it had no offsets, and ended with its last member
+            return True
+        except NonEmptyGroupError:
+            with contextlib.suppress(GroupIdNotFoundError, UnknownMemberIdError):  # a member was just leaving
+                admin.remove_members_from_consumer_group(name)
+        else:
+            return True
+    return False
+
+
+def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
+    """Returns False if there was nothing to do."""
+    admin, kept = client.admin, baseline.kept[-1].topics
+    present = [topic for topic in user_topics(client) if topic.name not in kept]
+    unused = _unused(client, [topic for topic in present if topic.name in baseline.empty_topics], baseline.empty_topics)
+    doomed = [topic.name for topic in present if topic.name not in unused]
+    missing = [topic for name, topic in baseline.empty_topics.items() if name not in unused]
+    if doomed:
+        with contextlib.suppress(UnknownTopicOrPartitionError):
+            admin.delete_topics(doomed, CHANGE_TIMEOUT_MS)
+    if missing:
+        try:
+            admin.create_topics(missing, CHANGE_TIMEOUT_MS)
+        except TopicAlreadyExistsError:  # a producer that lives longer than a test was quicker
+            client.await_metadata()
+            for topic in missing:
+                ensure_topic(client, topic.name, topic.num_partitions, None, topic.topic_configs)
+    return bool(doomed or missing)
+
+
+def _unused(client: KitClient, topics: Collection[TopicInfo], wanted: Mapping[str, NewTopic]) -> set[str]:
+    """The topics that are as they would be if they were created again."""
+    found = shapes(client.admin, topics)
+    return {
+        topic.name
+        for topic in topics
+        if found[topic.name] == wanted[topic.name]
+        and not any(client.bounds(TopicPartition(topic.name, p.partition)).log_end_offset for p in topic.partitions)
+    }

@@ -1,0 +1,146 @@
+"""Where consumers begin to read, and how they end."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Final
+
+from ...faults.seen_request import SeenRequest
+from ...proto.client_warnings.catalog import ClientWarning, WarningKind, warning_about
+from ...proto.client_warnings.libraries import Library, recognize
+from .history import EARLIEST, LATEST, History, Part
+
+_READING: Final = ("OffsetFetch", "ListOffsets", "Fetch", "OffsetCommit")
+_JOINS: Final = ("JoinGroup", "ConsumerGroupHeartbeat")
+_OF_MEMBERS: Final = (*_JOINS, "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetCommit")
+_OUT_OF_RANGE: Final = "OFFSET_OUT_OF_RANGE"
+_RESETS_MAX: Final = 20
+"""Looked at for each client and partition, because each takes a pass over the later requests."""
+
+
+def records_skipped(history: History) -> Iterator[ClientWarning]:
+    """Programs also ask for the end of a log to show a lag, and for a group's offsets without being its consumer. So
+    the client must belong to the group, fetch at the end, and never fetch what it has skipped."""
+    members = {(each.client, each.group) for each in history.requests if each.api in (*_JOINS, "OffsetCommit")}
+    for parts in history.by_client_and_place(*_READING):
+        group: str | None = None
+        first_wanted: int | None = None  # set while the consumer has no position
+        tries = 0
+        for at, part in enumerate(parts):
+            api = part.request.api
+            if api == "OffsetFetch" and part.succeeded:
+                group, first_wanted = part.request.group, 0 if part.seen.offset is None else None
+            elif api == "Fetch" and part.error == _OUT_OF_RANGE:
+                first_wanted = part.offset
+            elif api == "Fetch" and part.succeeded:
+                first_wanted = None
+            elif first_wanted is not None and _is_reset(part, LATEST) and (part.client, group) in members:
+                first = max(first_wanted, part.seen.log_start_offset or 0)
+                tries += 1
+                if first < part.offset and tries <= _RESETS_MAX and _reads_only_from(part.offset, parts[at:]):
+                    yield part.warning(WarningKind.RECORDS_SKIPPED, group=group, first=first, last=part.offset - 1)
+                    break
+
+
+def _is_reset(part: Part, *timestamps: int) -> bool:
+    return part.request.api == "ListOffsets" and part.succeeded and part.seen.timestamp in timestamps
+
+
+def _reads_only_from(offset: int, parts: Sequence[Part]) -> bool:
+    fetched = [each.offset for each in parts if each.request.api == "Fetch" and each.error != _OUT_OF_RANGE]
+    return bool(fetched) and min(fetched) == offset
+
+
+def reset_after_refused_offset_fetch(history: History) -> Iterator[ClientWarning]:
+    """While a consumer waits to ask again, another client with its id may look up offsets and read. So the consumer
+    must not ask again, or must commit before it does. A reset that loses and repeats nothing does not count."""
+    for parts in history.by_client_and_place(*_READING):
+        refusals = [at for at, each in enumerate(parts) if each.request.api == "OffsetFetch" and each.error]
+        for at in refusals[-_RESETS_MAX:]:
+            refused, group = parts[at], parts[at].request.group
+            later = list(takewhile(lambda each: each.request.api != "OffsetFetch", parts[at + 1 :]))
+            reset = next((each for each in later if _is_reset(each, LATEST, EARLIEST)), None)
+            if reset is None or not any(each.request.api == "Fetch" and each.offset == reset.offset for each in later):
+                continue
+            has_committed = any(each.request.api == "OffsetCommit" and each.request.group == group for each in later)
+            # aiokafka is known to do this, and does not name its software.
+            is_suspect = recognize(refused.request.library, refused.client) in (Library.AIOKAFKA, Library.UNKNOWN)
+            has_given_up = is_suspect and at + 1 + len(later) == len(parts)
+            if (has_committed or has_given_up) and reset.offset != _right_offset(history, refused, reset):
+                kind = WarningKind.RESET_AFTER_REFUSED_OFFSET_FETCH
+                yield refused.warning(kind, error=refused.error, offset=reset.offset)
+                break
+
+
+def _right_offset(history: History, refused: Part, reset: Part) -> int | None:
+    """The group's last commit before the refusal, or else the start of the log."""
+    commits = [
+        each.offset
+        for each in history.parts("OffsetCommit", "TxnOffsetCommit")
+        if (each.request.group, each.place) == (refused.request.group, refused.place)
+        and each.began < refused.began
+        and not each.error
+    ]
+    return commits[-1] if commits else reset.seen.log_start_offset
+
+
+def unused_commits(history: History) -> Iterator[ClientWarning]:
+    """Other consumers with the same id may read from the start, and so may one that was told of no offset. So a new
+    run must commit in the same group while all its fetches go back to the start, more often than brokers told it to."""
+    for parts in history.by_client_and_place(*_READING):
+        starts = {0, *(each.offset for each in parts if _is_reset(each, EARLIEST))}
+        excuses = sum(_sends_to_start(each, starts) for each in parts)
+        known: set[tuple[int, int]] = set()  # connections that have fetched
+        commits: dict[str | None, Part] = {}
+        restart: Part | None = None
+        before: dict[str | None, Part] = {}  # the commits at the time of the restart
+        for part in parts:
+            if part.request.api == "Fetch" and part.succeeded:
+                if part.connection not in known and part.offset in starts and part.seen.records:
+                    excuses -= 1
+                    restart, before = part if excuses < 0 else None, dict(commits)
+                elif restart is not None and part.connection != restart.connection:
+                    restart = None
+                known.add(part.connection)
+            elif part.request.api == "OffsetCommit" and part.succeeded:
+                last = before.get(part.request.group)
+                if restart and last and last.offset > restart.offset and _is_new_run(part, last, history):
+                    yield part.warning(WarningKind.UNUSED_COMMITS, offset=last.offset)
+                    break
+                commits[part.request.group] = part
+
+
+def _sends_to_start(part: Part, starts: set[int]) -> bool:
+    if part.request.api == "OffsetFetch":
+        return part.seen.offset is None or part.offset in starts
+    return part.request.api == "Fetch" and part.error == _OUT_OF_RANGE
+
+
+def _is_new_run(commit: Part, last: Part, history: History) -> bool:
+    if commit.request.member_id or last.request.member_id:
+        return bool(commit.request.member_id and last.request.member_id) and (
+            commit.request.member_id != last.request.member_id
+        )
+    return commit.connection != last.connection and not history.was_hit(commit.client)
+
+
+def no_leave_group(history: History) -> Iterator[ClientWarning]:
+    """A static member need not leave, and one that is killed cannot. A member that was replaced is taken for killed."""
+    members: dict[tuple[str, str], list[SeenRequest]] = defaultdict(list)
+    last_error: dict[str | None, float] = {}
+    for request in history.requests:
+        if request.error and request.error != "MEMBER_ID_REQUIRED":
+            last_error[request.group] = request.began
+        if request.group and request.member_id and request.api in _OF_MEMBERS:
+            members[request.group, request.member_id].append(request)
+    newest = {group: requests[0].began for (group, _), requests in members.items()}
+    for (group, _), requests in members.items():
+        first, last = requests[0], requests[-1]
+        if any(each.api == "LeaveGroup" or each.membership == "leave" or each.group_instance_id for each in requests):
+            continue
+        was_settled = last.api != "JoinGroup" and last.outcome == "answered" and last_error.get(group, 0) < last.began
+        is_replaced = newest[group] > last.began
+        if was_settled and not is_replaced and history.are_closed(requests) and not history.may_be_killed(first):
+            yield warning_about(WarningKind.NO_LEAVE_GROUP, last.client, last.library, group=group)

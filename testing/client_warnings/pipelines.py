@@ -1,0 +1,182 @@
+"""Programs that read, write and commit: a commit before the written records are safe.
+
+A broker does not know which input a record was made of. But if a program has committed everything that it had fetched
+when it sent a record, it has also committed the input of that record. What remains to be shown is that the record has
+an input at all: see `_Program.is_output`.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right
+from collections import defaultdict, deque
+from collections.abc import Hashable, Iterator
+from typing import Final, NamedTuple
+
+from ...faults.seen_request import SeenRequest
+from ...proto.client_warnings.catalog import ClientWarning, WarningKind
+from ...proto.client_warnings.libraries import is_default_client_id, recognize
+from .history import History, Part, Place
+
+_TIMESTAMP_STEP: Final = 0.001
+_COMMITS_MAX: Final = 50
+"""Looked at for each batch that is never acknowledged."""
+_DOUBTS_MAX: Final = 50
+"""Of one program. Each takes a pass over its requests."""
+
+
+class _Commit(NamedTuple):
+    """A commit that has finished the records of at least one fetch."""
+
+    request: SeenRequest
+    first_fetched: float  # when the earliest of those fetches was answered
+    unfinished: dict[str, float]  # for each topic, the same of the earliest fetch that is still not committed
+    records: int  # how many the program has committed by now
+
+
+def commit_before_delivery(history: History) -> Iterator[ClientWarning]:
+    """Also finds `commit_after_refused_produce`."""
+    programs: dict[Hashable, _Program] = defaultdict(_Program)
+    for part in history.parts("Fetch", "Produce"):
+        programs[_program_of(part.request)].add(part)
+    for request in history.requests:
+        if request.api == "OffsetCommit" and request.outcome == "answered" and not request.error:
+            programs[_program_of(request)].commits.append(request)
+    for program in programs.values():
+        if program.commits and program.batches:
+            yield from program.warnings()
+
+
+def _program_of(request: SeenRequest) -> Hashable:
+    """Some libraries give a program's producer another default id than its consumer."""
+    return recognize(request.library, request.client) if is_default_client_id(request.client) else request.client
+
+
+class _Program:
+    """The requests of one client id, which may be several processes."""
+
+    def __init__(self) -> None:
+        self.fetches: list[Part] = []
+        self.batches: list[Part] = []
+        self.commits: list[SeenRequest] = []
+        self._acknowledged: dict[int | None, float] = {}  # when, by the hash of a record
+        self._ends: dict[Place, int] = {}
+        self._rewinds: list[Part] = []  # fetches of records that were fetched before
+
+    def add(self, part: Part) -> None:
+        request = part.request
+        if request.api == "Fetch":
+            if part.succeeded and part.seen.records:
+                self.fetches.append(part)
+                if part.offset < self._ends.get(part.place, 0):
+                    self._rewinds.append(part)
+                self._ends[part.place] = part.end
+        elif request.acks and not request.transactional_id:
+            self.batches.append(part)
+            if part.succeeded or part.error == "DUPLICATE_SEQUENCE_NUMBER":
+                for record in (*part.seen.record_hashes, part.seen.checksum):
+                    self._acknowledged.setdefault(record, _answered(part))
+
+    def warnings(self) -> Iterator[ClientWarning]:
+        commits = list(self._finishing_commits())
+        times = [commit.request.began for commit in commits]
+        inputs = {(each.group, seen.topic) for each in self.commits for seen in each.partitions}
+        doubts = 0
+        for batch in self.batches:
+            # Of the commits while it waited in the producer, only the last can have left no input.
+            after = bisect_right(times, batch.began)
+            first = max(after - 1, bisect_left(times, _queued(batch)))
+            last = min(after + _COMMITS_MAX, bisect_left(times, self._acknowledged_at(batch)))
+            commit = next((commits[at] for at in range(first, last) if _covers(commits[at], batch)), None)
+            if commit is None or (commit.request.group, batch.seen.topic) in inputs:
+                continue
+            doubts += 1
+            if doubts > _DOUBTS_MAX:
+                return
+            if not self._is_done_again(batch, commit) and self.is_output(batch, commit):
+                yield self._warning(batch, commit.request)
+
+    def _acknowledged_at(self, batch: Part) -> float:
+        return self._acknowledged.get(batch.identity, math.inf)
+
+    def _finishing_commits(self) -> Iterator[_Commit]:
+        waiting: dict[Place, deque[Part]] = defaultdict(deque)
+        for fetch in self.fetches:
+            waiting[fetch.place].append(fetch)
+        counted: dict[Place, int] = {}
+        records = 0
+        for request in self.commits:
+            finished = []
+            for commit in (Part(request, each) for each in request.partitions):
+                queue = waiting[commit.place]
+                while queue and _answered(queue[0]) <= request.began and _last_record(queue[0]) < commit.offset:
+                    fetch = queue.popleft()
+                    finished.append(_answered(fetch))
+                    records += max(0, fetch.end - counted.get(fetch.place, fetch.offset))
+                    counted[fetch.place] = max(fetch.end, counted.get(fetch.place, 0))
+            if finished:
+                unfinished: dict[str, float] = {}
+                for (topic, _), queue in waiting.items():
+                    if queue:
+                        unfinished[topic] = min(unfinished.get(topic, math.inf), _answered(queue[0]))
+                yield _Commit(request, min(finished), unfinished, records)
+
+    def _is_done_again(self, batch: Part, commit: _Commit) -> bool:
+        """True if the program has gone back in its input since it sent the batch, as it does after a restart."""
+        topic, queued = batch.seen.topic, _queued(batch)
+        return any(
+            each.seen.topic != topic and queued < _answered(each) < commit.request.began for each in self._rewinds
+        )
+
+    def is_output(self, batch: Part, commit: _Commit) -> bool:
+        """True if the batch was made of the committed input, and nothing else has taken its place.
+
+        The sign is that the program wrote one record to the topic for each that it had read. Less is needed if the
+        program has an id of its own, and the batch is refused or hit by a fault, and is the last that it wrote.
+        """
+        topic, began = batch.seen.topic, commit.request.began
+        until = min((time for name, time in commit.unfinished.items() if name != topic), default=math.inf)
+        written = [each for each in self.batches if each.seen.topic == topic and each.began < max(until, began)]
+        if written[0].began < min(_answered(each) for each in self.fetches):
+            return False
+        later = [each for each in self.batches if batch.began < each.began and self._acknowledged_at(each) <= began]
+        if batch.request.outcome != "pending" and not batch.succeeded:
+            keys = set(batch.seen.key_hashes)
+            if any(each.seen.topic != topic or keys.intersection(each.seen.key_hashes) for each in later):
+                return False
+        is_anonymous = is_default_client_id(batch.client)
+        if not is_anonymous and not later and (batch.request.fault or batch.error):
+            return True
+        count = sum({each.identity: each.seen.records for each in written}.values())
+        return count == commit.records and count > is_anonymous
+
+    def _warning(self, batch: Part, commit: SeenRequest) -> ClientWarning:
+        about = Part(commit, batch.seen)
+        if batch.error and _answered(batch) <= commit.began and self._acknowledged_at(batch) == math.inf:
+            return about.warning(WarningKind.COMMIT_AFTER_REFUSED_PRODUCE, error=batch.error)
+        return about.warning(WarningKind.COMMIT_BEFORE_DELIVERY)
+
+
+def _covers(commit: _Commit, batch: Part) -> bool:
+    """True if the commit finishes input from before the batch, and leaves none. Reading the output is no input."""
+    sent = batch.began
+    if sent > commit.request.began:
+        sent = _queued(batch) + _TIMESTAMP_STEP  # timestamps are rounded down
+        if sent > (commit.request.answered or 0):
+            return False  # the program may have waited for the commit, as it may if it has an outbox
+    return commit.first_fetched <= sent and all(
+        time > batch.began for topic, time in commit.unfinished.items() if topic != batch.seen.topic
+    )
+
+
+def _queued(batch: Part) -> float:
+    """When the program gave the first record to its producer, if the record has no timestamp of its own."""
+    return batch.began if batch.seen.created is None else min(batch.seen.created, batch.began)
+
+
+def _answered(part: Part) -> float:
+    return math.inf if part.request.answered is None else part.request.answered
+
+
+def _last_record(fetch: Part) -> int:
+    return fetch.end - (2 if fetch.seen.ends_with_marker else 1)

@@ -1,0 +1,70 @@
+"""Mistakes of transactional producers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from ...faults.seen_request import SeenRequest
+from ...proto.client_warnings.catalog import ClientWarning, WarningKind
+from .history import History, Part
+
+_BOUNDARIES: Final = ("EndTxn", "InitProducerId")
+_WRITES: Final = ("Produce", "AddPartitionsToTxn", "TxnOffsetCommit")
+_NO_REFUSAL: Final = (None, "DUPLICATE_SEQUENCE_NUMBER", "OPERATION_NOT_ATTEMPTED")
+
+
+def _by_id(history: History) -> list[list[SeenRequest]]:
+    lists: dict[str, list[SeenRequest]] = defaultdict(list)
+    for request in history.requests:
+        if request.transactional_id and request.api in (*_BOUNDARIES, *_WRITES):
+            lists[request.transactional_id].append(request)
+    return list(lists.values())
+
+
+def incomplete_transaction(history: History) -> Iterator[ClientWarning]:
+    """A refused batch does not count if it is sent again, whole or in parts, or if a dead letter may replace it."""
+    for requests in _by_id(history):
+        writes: list[Part] = []
+        for request in requests:
+            if request.api not in _BOUNDARIES:
+                writes += [Part(request, each) for each in request.partitions]
+                continue
+            missing = _missing(writes) if request.committed else None
+            if missing is not None and request.error:
+                continue  # the client may repeat its commit
+            if missing is not None and request.outcome != "request_lost" and not history.may_be_dead_lettered(missing):
+                facts = {"transactional_id": request.transactional_id, "error": missing.error}
+                yield missing.warning(WarningKind.INCOMPLETE_TRANSACTION, **facts)
+            writes = []
+
+
+def _missing(writes: Sequence[Part]) -> Part | None:
+    """The first refusal that nothing has made up for."""
+    stored = [each for each in writes if each.succeeded or each.seen.offset is not None]
+    records = {record for each in stored for record in (*each.seen.record_hashes, each.seen.checksum)}
+    places = {each.place for each in stored}
+    for part in writes:
+        if part.request.outcome == "answered" and part.error not in _NO_REFUSAL:
+            if part.request.api == "AddPartitionsToTxn" and part.place not in places:
+                return part
+            if part.request.api == "Produce" and part.identity not in records:
+                return part
+    return None
+
+
+def open_transaction(history: History) -> Iterator[ClientWarning]:
+    """A running producer may be in the middle of its work. So it must have disconnected, or never have ended any."""
+    for requests in _by_id(history):
+        begin = max((at + 1 for at, each in enumerate(requests) if each.api in _BOUNDARIES), default=0)
+        since = requests[begin:]
+        if not since or any(each.outcome != "answered" or each.error for each in since):
+            continue
+        has_ended_one = any(each.api == "EndTxn" for each in requests)
+        written = next((each for each in since if each.api == "Produce" and each.partitions), None)
+        if written is None or history.may_be_killed(requests[max(0, begin - 1)]):
+            continue
+        if not has_ended_one or history.are_closed(since):
+            part = Part(written, written.partitions[0])
+            yield part.warning(WarningKind.OPEN_TRANSACTION, transactional_id=written.transactional_id)

@@ -1,0 +1,118 @@
+"""Reads and restores what a test can change for the whole cluster: settings, quotas, rights, users and maintenance."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from ..client.admin.security import ClientQuota
+from ..client.structs import ConfigResource, ConfigResourceType
+from ..deploy.machine.security_files import ADMIN, APP
+from ..proto.access_control import AccessControlEntry, AccessControlFilter
+from .kit_client import CHANGE_TIMEOUT_MS, KitClient
+
+if TYPE_CHECKING:
+    from ..deploy.local import LocalCluster
+
+_ALL_BROKERS: Final = ""
+T = TypeVar("T")
+Owner = TypeVar("Owner")
+Entity = tuple[tuple[str, str | None], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The rules of a running cluster."""
+
+    settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """By the id of a broker, and "" for all."""
+    quotas: Mapping[Entity, Mapping[str, float | None]] = field(default_factory=dict)
+    acls: frozenset[AccessControlEntry] = frozenset()
+    users: frozenset[str] = frozenset()
+    in_maintenance: frozenset[int] = frozenset()
+    other_settings: Mapping[ConfigResource, Mapping[str, str]] = field(default_factory=dict)
+    """Of groups, and of subscriptions to client metrics."""
+
+
+def first_rules(cluster: LocalCluster) -> Rules:
+    """The rules of a new cluster. They are known without a question."""
+    return Rules({_ALL_BROKERS: cluster.cluster_settings})
+
+
+def read_rules(client: KitClient) -> Rules:
+    """:raises KafkaError: a broker does not answer"""
+    admin, layout = client.admin, client.cluster.layout
+    names = (_ALL_BROKERS, *(str(spec.node_id) for spec in layout.brokers))
+    described = admin.describe_configs(ConfigResource(ConfigResourceType.BROKER, name) for name in names)
+    others = admin.list_config_resources([ConfigResourceType.GROUP, ConfigResourceType.CLIENT_METRICS])
+    has_authorizer = layout.is_secure or bool(layout.broker_config.get("authorizer.class.name"))
+    return Rules(
+        {
+            resource.name: {
+                entry.name: entry.value
+                for entry in entries
+                if entry.source == ("BROKER" if resource.name else "CLUSTER")
+            }
+            for resource, entries in described.items()
+        },
+        {tuple(sorted(quota.entity.items())): quota.limits for quota in admin.describe_client_quotas()},
+        frozenset(admin.describe_acls() if has_authorizer else ()),
+        frozenset(each.user for each in admin.describe_user_scram_credentials()),
+        frozenset(broker.broker_id for broker in admin.describe_cluster().brokers if broker.in_maintenance),
+        {
+            resource: {entry.name: entry.value for entry in entries if entry.source == resource.resource_type.name}
+            for resource, entries in admin.describe_configs(others).items()
+        },
+    )
+
+
+def restore_rules(client: KitClient, wanted: Rules) -> None:
+    """Changes what differs. Users are only removed. :raises KafkaError: a broker does not answer"""
+    admin, present = client.admin, read_rules(client)
+    settings, quotas = changes(present.settings, wanted.settings), changes(present.quotas, wanted.quotas)
+    if settings:
+        resources = (ConfigResource(ConfigResourceType.BROKER, name, each) for name, each in settings.items())
+        admin.alter_configs(resources, CHANGE_TIMEOUT_MS)
+    if others := changes(present.other_settings, wanted.other_settings):
+        resources = (ConfigResource(owner.resource_type, owner.name, each) for owner, each in others.items())
+        admin.alter_configs(resources, CHANGE_TIMEOUT_MS)
+    if quotas:
+        admin.alter_client_quotas((ClientQuota(dict(name), each) for name, each in quotas.items()), CHANGE_TIMEOUT_MS)
+    if added := present.acls - wanted.acls:
+        admin.delete_acls(map(_filter_for, added), CHANGE_TIMEOUT_MS)
+    if removed := wanted.acls - present.acls:
+        admin.create_acls(removed, CHANGE_TIMEOUT_MS)
+    for broker in present.in_maintenance ^ wanted.in_maintenance:
+        admin.set_broker_maintenance(broker, broker in wanted.in_maintenance, CHANGE_TIMEOUT_MS)
+    for user in present.users - wanted.users:
+        if not client.cluster.layout.is_secure:
+            admin.delete_password(user, None, CHANGE_TIMEOUT_MS)
+        elif user not in (ADMIN, APP):
+            client.cluster.remove_user(user)
+    if settings or others or quotas or added or removed:
+        client.await_metadata()
+
+
+def changes(
+    present: Mapping[Owner, Mapping[str, T]], wanted: Mapping[Owner, Mapping[str, T]]
+) -> dict[Owner, dict[str, T | None]]:
+    """What must be set, and with None removed, to get from the present values to the wanted ones. Pure."""
+    found: dict[Owner, dict[str, T | None]] = {}
+    for owner in {*present, *wanted}:
+        old, new = present.get(owner, {}), wanted.get(owner, {})
+        if changed := {name: new.get(name) for name in {*old, *new} if old.get(name) != new.get(name)}:
+            found[owner] = changed
+    return found
+
+
+def _filter_for(entry: AccessControlEntry) -> AccessControlFilter:
+    return AccessControlFilter(
+        entry.resource_type,
+        entry.pattern_type,
+        entry.name,
+        entry.principal,
+        entry.host,
+        entry.operation,
+        entry.permission,
+    )

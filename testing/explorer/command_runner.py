@@ -1,0 +1,89 @@
+"""Runs a test command of any language for the explorer. Its exit code decides."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from ...deploy.machine.errors import WaitTimeoutError
+from ...deploy.machine.polling import monotonic
+from ..kit import Kit
+from ..program import Program, ProgramError
+from .kit_run import KitRun
+from .trial import Failure, Run, Trial
+
+FOLDER_VARIABLE: Final = "KLAMM_RUN_FOLDER"
+"""Names a folder that is new and empty in each run, for the files of the test and its programs."""
+_SLOW_SECONDS: Final = 10.0
+
+
+class CommandRunner:
+    """A `Runner`. The `details` of a failed run are titles and texts for its report."""
+
+    def __init__(self, kit: Kit, command: Sequence[str], programs: Sequence[str], timeout_s: float) -> None:
+        """`programs` are lines for a shell. They run beside the command, and are restarted after a crash."""
+        self._kit, self._command, self._programs, self._timeout_s = kit, command, programs, timeout_s
+        self._slowest_pass_s = 0.0
+
+    def __call__(self, trial: Trial, patience_s: float | None) -> Run:
+        """:raises ProgramError: the command cannot be started"""
+        began = monotonic()
+        with tempfile.TemporaryDirectory(prefix="klamm-run-", ignore_cleanup_errors=True) as folder:
+            try:
+                run = self._run(KitRun(trial, patience_s), folder)
+            finally:
+                self._kit.reset()
+        return replace(run, seconds=monotonic() - began)
+
+    def _run(self, kit_run: KitRun, folder: str) -> Run:
+        kit = self._kit
+        variables = {FOLDER_VARIABLE: folder, "PATH": os.environ.get("PATH", os.defpath)}
+        # Not one of the kit's programs: no fault may kill it, and its failure is no crash.
+        test = Program(
+            self._command,
+            env={**kit._programs.environment(), **variables},
+            cwd=None,
+            restart=False,
+            waits=kit._client.waits,
+            end_sessions=lambda: None,
+            fault_hits=lambda: 0,
+        )
+        try:
+            kit_run.begin(kit)
+            for line in self._programs:
+                kit.run(["/bin/sh", "-c", line], env=variables).name = line
+            test.start()
+            failure = self._failure_of(test)
+            run = kit_run.finish()
+            return run if failure is None else replace(run, failure=failure, details=self._details(test))
+        finally:
+            test.close()
+            kit_run.finish()
+
+    def _failure_of(self, test: Program) -> Failure | None:
+        began = monotonic()
+        try:
+            code = test.wait(timeout_s=self._timeout_s)
+        except WaitTimeoutError:
+            return Failure("timeout", f"`{test.name}` has not ended after {monotonic() - began:.0f} s")
+        except ProgramError as error:
+            return Failure("crash", str(error))
+        seconds = monotonic() - began
+        if code == 0:
+            self._slowest_pass_s = max(self._slowest_pass_s, seconds)
+            return None
+        # A failure that comes this late is a time-out of the test's own, which need not be waited for again.
+        is_slow = seconds > _SLOW_SECONDS + 2 * self._slowest_pass_s
+        return Failure("timeout" if is_slow else "unknown", f"`{test.name}` has failed with exit code {code}")
+
+    def _details(self, test: Program) -> list[tuple[str, str]]:
+        warnings = "\n".join(map(str, self._kit.warnings()))
+        return [
+            ("Requests that Klamm has seen", self._kit.timeline()),
+            *([("Warnings about clients", warnings)] if warnings else []),
+            *self._kit._programs.outputs(),
+            (f"Output of `{test.name}`", test.last_output()),
+        ]

@@ -1,0 +1,90 @@
+"""One run of a test with a kit: adds the faults before it, and collects afterwards what the kit has seen."""
+
+from __future__ import annotations
+
+import math
+import threading
+from typing import Final, Literal
+
+from ...deploy.control.fault import Fault
+from ...deploy.machine.polling import monotonic
+from ..bad_record import BadRecord
+from ..kit import Kit
+from ..program import ProgramError
+from .trial import Cause, Run, Trial, family_of
+
+_THREAD_GRACE_SECONDS: Final = {"refusal": 0.0, "bad_record": 10.0}
+"""How long waits go on after a thread has died. After a refusal, the run is excused whatever comes of it."""
+
+
+class KitRun:
+    """Call `begin` before the test, and `finish` before anything is cleaned up."""
+
+    def __init__(self, trial: Trial, patience_s: float | None) -> None:
+        self._trial = trial
+        self._patience_s = patience_s
+        self._kit: Kit | None = None
+        self._faults: dict[Cause, Fault] = {}
+        self._thread_errors: list[tuple[float, str]] = []
+        self._excepthook = threading.excepthook
+        self._run = Run()
+
+    def begin(self, kit: Kit) -> None:
+        """Adds the faults."""
+        self._kit = kit
+        self._excepthook, threading.excepthook = threading.excepthook, self._note_thread_error
+        kit._client.waits.timeout_s_max = self._patience_s or math.inf
+        kit._client.waits.checks.append(self._check_threads)
+        kit._faults.are_all_optional = bool(self._trial)
+        for cause in self._trial:
+            if isinstance(cause, BadRecord):
+                kit.bad_record(cause.topic, cause.kind)
+            else:
+                self._faults[cause] = kit.add_fault(cause)
+
+    def finish(self) -> Run:
+        """Removes the faults. Returns what was seen, without failure and time. Further calls return the same."""
+        kit, self._kit = self._kit, None
+        if kit is None:
+            return self._run
+        if threading.excepthook == self._note_thread_error:
+            threading.excepthook = self._excepthook
+        kit._client.waits.timeout_s_max = math.inf
+        kit._client.waits.checks.remove(self._check_threads)
+        for fault in self._faults.values():
+            fault.remove()
+        bad_records = kit._client.bad_records
+        self._run = Run(
+            fired=tuple(
+                cause
+                for cause in self._trial
+                if (cause not in bad_records.waiting if isinstance(cause, BadRecord) else self._faults[cause].hits)
+            ),
+            requests=() if self._trial else tuple(kit._client.requests()),
+            brokers=len(kit.cluster.layout.brokers),
+            seeded=tuple(bad_records.seeded),
+            programs=_state_of_programs(kit),
+            program_ports=frozenset(port for each in kit._programs.all if not self._trial for port in each.ports()),
+            had_crash=bool(self._thread_errors) or any(program.crashes for program in kit._programs.all),
+        )
+        return self._run
+
+    def _note_thread_error(self, error: threading.ExceptHookArgs) -> None:
+        self._thread_errors.append((monotonic(), f"{error.exc_type.__name__}: {error.exc_value}"))
+        self._excepthook(error)
+
+    def _check_threads(self) -> None:
+        """Ends the wait for a service whose thread has died."""
+        __tracebackhide__ = True
+        grace_s = min(
+            (_THREAD_GRACE_SECONDS.get(family_of(cause), math.inf) for cause in self._trial), default=math.inf
+        )
+        if self._thread_errors and monotonic() - self._thread_errors[0][0] >= grace_s:
+            raise ProgramError(f"a thread has ended with {self._thread_errors[0][1]}")
+
+
+def _state_of_programs(kit: Kit) -> Literal["none", "finished", "running"]:
+    programs = [program for program in kit._programs.all if program.restarts_after_crash]
+    if not programs:
+        return "none"
+    return "finished" if all(program.has_finished for program in programs) else "running"

@@ -1,0 +1,226 @@
+"""Which faults to try, and in which order. Pure.
+
+Only faults that a correct program must survive are here. A group's errors are never made up: a client that is told of a
+rebalance that does not happen waits for it. So members are really evicted, and groups really rebalance.
+
+Each trial has a rank, and low ranks come first. Up to about 5 are the faults that find the usual bugs. From 12 on are
+those that client libraries handle without the program, at the cost of their back-off time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Final
+
+from ...faults.fault_rule import Action, FaultRule, Selector
+from ..bad_record import VALUES, BadRecord, BadRecordKind
+from .options import Options
+from .targets import Target, find_targets
+from .trial import REFUSAL, Cause, Run, Trial, family_of
+
+_LOSE_REQUEST: Final = Action(kind="lose_request")
+_LOSE_RESPONSE: Final = Action(kind="lose_response")
+_KILL: Final = Action(kind="kill")
+_KILL_AFTER: Final = Action(kind="kill", after_work=True)
+_KILL_BROKER: Final = Action(kind="kill_broker")
+_LOSE_BROKER: Final = Action(kind="lose_broker")
+_EVICT: Final = Action(kind="evict")
+_REBALANCE: Final = Action(kind="rebalance")
+_SLOW: Final = Action(kind="delay", seconds=2.0, after_work=True)
+_NOT_LEADER: Final = Action(kind="error", error="NOT_LEADER_OR_FOLLOWER")
+_NOT_COORDINATOR: Final = Action(kind="error", error="NOT_COORDINATOR")
+_TIMED_OUT: Final = Action(kind="error", error="REQUEST_TIMED_OUT", after_work=True)
+_LATE: Final = Action(kind="late", seconds=0.3)
+_LOADING: Final = Action(kind="error", error="COORDINATOR_LOAD_IN_PROGRESS", whole_response=True)
+
+_RANKS: Final[dict[str, dict[Action, float]]] = {
+    "Produce": {
+        _KILL: 2,
+        Action(kind="error", error=REFUSAL): 3,
+        _KILL_AFTER: 4,
+        _LOSE_RESPONSE: 6,
+        _EVICT: 6,
+        _SLOW: 7,
+        _NOT_LEADER: 8,
+        _TIMED_OUT: 9,
+        Action(kind="kill_broker", after_work=True): 9,
+        _LOSE_BROKER: 12,
+        _REBALANCE: 6.5,
+        _LOSE_REQUEST: 10,
+        _LATE: 11,
+        Action(kind="move_leader"): 11,
+    },
+    "OffsetCommit": {
+        _KILL: 1,
+        _KILL_AFTER: 1.5,
+        _EVICT: 2.5,
+        _REBALANCE: 7,
+        _LOSE_RESPONSE: 8,
+        _LOSE_REQUEST: 9,
+        _NOT_COORDINATOR: 10,
+        Action(kind="move_coordinator"): 11,
+        _SLOW: 12,
+        _KILL_BROKER: 13,
+    },
+    "EndTxn": {_KILL: 1, _KILL_AFTER: 2.5, _LOSE_RESPONSE: 6, _SLOW: 8, _NOT_COORDINATOR: 11, _KILL_BROKER: 13},
+    "TxnOffsetCommit": {_EVICT: 2.5, _KILL_AFTER: 7, _REBALANCE: 9, _LOSE_RESPONSE: 11, _NOT_COORDINATOR: 13},
+    "AddOffsetsToTxn": {_LOSE_RESPONSE: 12},
+    "AddPartitionsToTxn": {_LOSE_RESPONSE: 12},
+    "InitProducerId": {_LOSE_RESPONSE: 12},
+    "Fetch": {_KILL: 5.5, _LOSE_RESPONSE: 10, _NOT_LEADER: 11, Action(kind="move_leader"): 13},
+    "ShareAcknowledge": {_KILL: 1, _LOSE_REQUEST: 2.5, _LOSE_RESPONSE: 6, Action(kind="move_leader"): 8},
+    "ShareFetch": {_KILL: 5.5, _LOSE_REQUEST: 7, _LOSE_RESPONSE: 10, Action(kind="move_leader"): 13},
+    "OffsetFetch": {_LOADING: 9, _LOSE_RESPONSE: 13},
+    "ListOffsets": {_NOT_LEADER: 11},
+    "Heartbeat": {_EVICT: 7, _REBALANCE: 8},
+    "ConsumerGroupHeartbeat": {_EVICT: 7, _REBALANCE: 8},
+    # A lost response would leave a member that nobody is, and the group would wait for its session to end.
+    "JoinGroup": {_NOT_COORDINATOR: 14},
+    "SyncGroup": {_LOSE_REQUEST: 14},
+    "FindCoordinator": {Action(kind="error", error="COORDINATOR_NOT_AVAILABLE"): 14},
+    "Metadata": {Action(kind="delay", seconds=0.5): 14},
+}
+_WITHOUT_IDEMPOTENCE: Final[dict[Action, float]] = {_LOSE_RESPONSE: 0, _NOT_LEADER: 3, _TIMED_OUT: 6, _LATE: 7}
+_WITHOUT_ALL_ACKS: Final[dict[Action, float]] = {_LOSE_BROKER: 1, _LOSE_REQUEST: 4}
+_BAD_RECORDS: Final[dict[BadRecordKind, float]] = {
+    "duplicate": 2,
+    "aborted": 2,
+    "malformed": 4.5,
+    "null": 5.5,
+    "no_fields": 7,
+    "empty": 10,
+}
+_RANK_PER_OCCURRENCE: Final = 3.2
+_RANK_OF_RESTART_PAIRS: Final = 6.5
+_NEED_SEVERAL_BROKERS: Final = ("kill_broker", "move_leader", "move_coordinator")
+_COMMIT_WAIT_SECONDS_MAX: Final = 6.0
+"""Clients commit automatically every five seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The trials in their order."""
+
+    trials: tuple[Trial, ...]
+    notes: tuple[str, ...]
+    """Which faults were left out because they do not apply, for the summary."""
+
+
+def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
+    """Plans single faults for what the runs without faults did, and then `options.seeds` mixtures of them."""
+    guessed = () if options.inputs or options.clients else _inputs_of(baselines)
+    options = replace(options, inputs=options.inputs or guessed)
+    targets = find_targets([run.requests for run in baselines], options.clients, options.inputs)
+    impossible = _impossible_families(baselines[-1], targets, options)
+    ranked = [
+        *(each for target in targets for each in _faults_at(target, baselines[-1])),
+        *_bad_records(baselines, options),
+        *_restart_pairs(targets),
+    ]
+    allowed = options.families - impossible.keys()
+    ranked = sorted((each for each in ranked if allowed.issuperset(map(family_of, each[1]))), key=lambda each: each[0])
+    trials = dict.fromkeys([*(trial for _, trial in ranked), *_mixtures(ranked, options)])
+    notes = dict.fromkeys(note for family, note in impossible.items() if family in options.families and note)
+    notes |= {f"Writes to {topic!r} were not hit: they come from the test, and no program.": None for topic in guessed}
+    return Plan(tuple(trials), tuple(notes))
+
+
+def _inputs_of(baselines: Sequence[Run]) -> tuple[str, ...]:
+    """The topics that a program reads and only the test writes to, with a client that is not under test."""
+
+    def topics(run: Run, api: str, *, of_programs: bool) -> set[str]:
+        requests = (
+            each for each in run.requests if each.api == api and (each.port in run.program_ports) == of_programs
+        )
+        return {each.topic for request in requests for each in request.partitions}
+
+    found = (
+        topics(run, "Fetch", of_programs=True)
+        & topics(run, "Produce", of_programs=False) - topics(run, "Produce", of_programs=True)
+        for run in baselines
+    )
+    return tuple(sorted(set.intersection(*found)))
+
+
+def _impossible_families(baseline: Run, targets: Sequence[Target], options: Options) -> dict[str, str]:
+    """Returns the families that do not apply, each with a note for the user or an empty text."""
+    apis = {target.api for target in targets}
+    found: dict[str, str] = {}
+    if baseline.programs == "none":
+        found["kill"] = "No program was killed: the kit runs none that it may restart."
+    elif baseline.programs == "finished" and not apis & {"Fetch", "ShareFetch"} and "kill" not in options.named:
+        found["kill"] = "No program was killed: one that only writes and then ends may have no way to resume."
+    if not apis & {"JoinGroup", "ConsumerGroupHeartbeat"}:
+        found |= dict.fromkeys(("evict", "rebalance"), "")
+    if baseline.brokers < 2:
+        found |= dict.fromkeys(_NEED_SEVERAL_BROKERS, "No broker was killed and no leader moved: there is one broker.")
+    return found
+
+
+def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
+    ranks = dict(_RANKS.get(target.api, {}))
+    if target.api == "Produce":
+        if any(each.producer_id is None for request in target.requests for each in request.partitions):
+            ranks |= _WITHOUT_IDEMPOTENCE
+        if any(request.acks in (0, 1) for request in target.requests):
+            ranks |= _WITHOUT_ALL_ACKS
+    for action, rank in ranks.items():
+        for place, nth in enumerate(target.occurrences()):
+            is_unwritten = target.api == "Produce" and action == _KILL
+            chosen = replace(action, seconds=_seconds_to_commit(target, nth, baseline)) if is_unwritten else action
+            # In a topic of states, a later write makes up for a lost one. Only the loss of the last one shows.
+            is_last_refusal = action.error == REFUSAL and nth == len(target.requests)
+            later = min(place, 0.25) if is_last_refusal else place
+            yield rank + later * _RANK_PER_OCCURRENCE, (FaultRule(replace(target.selector, nth=nth), chosen),)
+
+
+def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:
+    """How long a program gets to commit what it has not yet written, before it is killed."""
+    began = [request.began for request in baseline.requests if target.selector.matches(request)][nth - 1]
+    later = (each.began for each in baseline.requests if each.api == "OffsetCommit" and each.began > began)
+    return round(min(1.5 * (next(later, began) - began) + 0.3, _COMMIT_WAIT_SECONDS_MAX), 1)
+
+
+def _bad_records(baselines: Sequence[Run], options: Options) -> Iterator[tuple[float, Trial]]:
+    last = baselines[-1]
+    read = {each.topic for request in last.requests if request.api == "Fetch" for each in request.partitions}
+    seeded = [
+        topic if all(topic in run.seeded for run in baselines) else None for topic in last.seeded if topic in read
+    ]
+    for kind, rank in _BAD_RECORDS.items():
+        for topic in dict.fromkeys(seeded):
+            yield rank, (BadRecord(topic, kind),)
+        for topic in options.inputs:
+            if kind in VALUES and topic not in last.seeded:
+                yield rank, (FaultRule(Selector(api="Produce", topic=topic), Action(kind="bad_record", record=kind)),)
+
+
+def _restart_pairs(targets: Sequence[Target]) -> Iterator[tuple[float, Trial]]:
+    """A refused OffsetFetch matters only when there is a committed offset to find: after a kill or an eviction."""
+    for fetch in (target for target in targets if target.api == "OffsetFetch"):
+        refused = FaultRule(replace(fetch.selector, nth=len(fetch.requests) + 1), _LOADING)
+        for commit in targets:
+            if commit.api in ("OffsetCommit", "TxnOffsetCommit") and commit.selector.group == fetch.selector.group:
+                selector = replace(commit.selector, nth=commit.occurrences()[0])
+                yield _RANK_OF_RESTART_PAIRS, (FaultRule(selector, _KILL), refused)
+                yield _RANK_OF_RESTART_PAIRS + 1, (FaultRule(selector, _EVICT), refused)
+
+
+def _mixtures(ranked: Sequence[tuple[float, Trial]], options: Options) -> Iterator[Trial]:
+    """Two or three faults for each seed, the promising ones more often. Faults that excuse failures stay alone."""
+    pool = [
+        (trial[0], 1 / (2 + rank))
+        for rank, trial in ranked
+        if len(trial) == 1 and isinstance(trial[0], FaultRule) and family_of(trial[0]) not in ("refusal", "bad_record")
+    ]
+    for seed in range(options.seed, options.seed + options.seeds if pool else 0):
+        dice = Random(seed)
+        drawn = dice.choices([rule for rule, _ in pool], [weight for _, weight in pool], k=dice.choice((2, 3)))
+        # One request takes one fault, and a cluster of three survives the loss of one broker.
+        distinct: dict[object, Cause] = {
+            "broker" if family_of(rule) == "kill_broker" else rule.selector: rule for rule in drawn
+        }
+        if len(distinct) > 1:
+            yield tuple(distinct.values())

@@ -1,0 +1,88 @@
+"""What an exploration tells its user. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+
+from ...client.operations.wording import count_of
+from .search import Exploration, Finding
+from .trial import Cause, Run, Trial, excuse_for, family_of
+
+Spelling = Callable[[Cause], str]
+"""Writes a fault for the user."""
+
+
+def as_code(cause: Cause) -> str:
+    """The fault as a line of a test."""
+    return cause.as_code()
+
+
+def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
+    """Says what failed, what caused it, and how reliably."""
+    assert finding.run.failure is not None
+    lines = [headline(finding.run)]
+    if not finding.cause and finding.failures == finding.attempts == 1:
+        return [*lines, "The test fails without any fault from the explorer. Mend that first."]
+    if not finding.cause:
+        return [
+            *lines,
+            "The test passed at first, and then failed without any fault from the explorer:",
+            "it depends on timing, or on something that an earlier run has left behind.",
+        ]
+    lines += ["Smallest cause:", *(f"    {spell(cause)}" for cause in finding.cause)]
+    timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
+    lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
+    if any(family_of(cause) == "bad_record" for cause in finding.cause):
+        lines.append("If your program can never get such a record, skip the kind bad_record.")
+    return lines
+
+
+def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
+    """Says what was tried, and what was not."""
+    runs = [(trial, run) for trial, run in exploration.runs if trial]
+    unfired = [trial for trial, run in runs if not run.fired]
+    verdict = "nothing found" if exploration.finding is None else "found a failure"
+    lines = [f"{verdict} in {count_of(len(exploration.runs), 'run')} ({exploration.seconds:.0f} s)"]
+    if tried := dict.fromkeys(trial for trial, run in runs if run.fired):
+        lines.append(f"Tried: {_by_family(tried)}.")
+    elif exploration.finding is None and not exploration.left_out:
+        lines.append(
+            "No fault was tried."
+            if len(exploration.runs) == 1
+            else "No client made a request that the chosen faults can hit."
+        )
+    if unfired:
+        lines.append(f"Hit no request: {_by_family(unfired)}.")
+    if exploration.left_out:
+        lines.append(f"Left out, because the budget was spent: {_by_family(exploration.left_out)}.")
+    excused: dict[str, list[tuple[Trial, Run]]] = {}
+    for trial, run in runs:
+        if excuse := excuse_for(run):
+            excused.setdefault(excuse, []).append((trial, run))
+    for excuse, each in excused.items():
+        trial, run = each[0]
+        lines.append(f"Not counted: {count_of(len(each), 'failure')}, because {excuse}. The first:")
+        lines.append(f"    {_spelled(trial, spell)} -> {headline(run)}")
+    return [*lines, *(exploration.notes if exploration.finding is None else ())]
+
+
+def run_line(trial: Trial, run: Run, spell: Spelling = as_code) -> str:
+    """One line about one run."""
+    outcome = "passed" if run.failure is None else "excused" if excuse_for(run) else "FAILED"
+    unfired = " (hit nothing)" if trial and not run.fired else ""
+    return f"{outcome:7} {run.seconds:5.1f} s  {_spelled(trial, spell) or 'no fault'}{unfired}"
+
+
+def headline(run: Run) -> str:
+    """The first line of a failure."""
+    return "" if run.failure is None else run.failure.message.strip().partition("\n")[0]
+
+
+def _spelled(trial: Trial, spell: Spelling) -> str:
+    return "; ".join(map(spell, trial))
+
+
+def _by_family(trials: Iterable[Trial]) -> str:
+    counts = Counter(family_of(trial[0]) if len(trial) == 1 else "mixed" for trial in trials)
+    return ", ".join(f"{count} {family}" for family, count in counts.items())

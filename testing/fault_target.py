@@ -1,0 +1,138 @@
+"""What `klamm.on(...)` returns: requests that are selected, and a method for each thing that can happen to them."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, Protocol, TypeVar
+
+from ..deploy.control.rule_check import check_selector
+from ..faults.fault_rule import Action, FaultRule, Selector
+from .bad_record import VALUES, BadValue
+from .program import AsyncProgram, Program
+
+Added = TypeVar("Added", covariant=True)
+
+
+class _Add(Protocol[Added]):
+    def __call__(self, rule: FaultRule, program: Program | None = None) -> Added: ...
+
+
+class FaultTarget(Generic[Added]):
+    """What `Kit.on` returns. Each method adds a `Fault` and returns it. It is in force on all brokers by then.
+
+    The methods raise ValueError for a fault that could never fire, or that Kafka never shows.
+    """
+
+    def __init__(self, selector: Selector, add: _Add[Added]) -> None:
+        __tracebackhide__ = True
+        check_selector(selector)
+        self._selector = selector
+        self._add = add
+        self.is_used = False
+        """False until an action is called."""
+
+    def __repr__(self) -> str:
+        return self._selector.as_code()
+
+    def error(self, name: str | int, *, after_work: bool = False, whole_response: bool = False) -> Added:
+        """Responds with the error that has this name in Kafka, such as "NOT_LEADER_OR_FOLLOWER", and does nothing else.
+
+        With `after_work`, the broker does what was asked, and still responds with the error. It is for the selected
+        partitions; the others are served. With `whole_response` it is for the whole request, as errors about a group
+        or a producer always are.
+
+        A client that is too old for the error gets what Kafka would send it, such as INVALID_PRODUCER_EPOCH for
+        PRODUCER_FENCED; if there is no such error, the fault passes over it. With acks=0 the connection closes. After
+        an error that an idempotent producer retries, its later batches get it too, until it sends the first again.
+
+        For the schema registry, give an HTTP status such as 503, or one of its error codes such as 40901.
+        """
+        __tracebackhide__ = True
+        error: Any = str(name) if self._selector.is_for_registry else name  # for brokers, a number is refused
+        return self._aim(Action(kind="error", error=error, after_work=after_work, whole_response=whole_response))
+
+    def lose_request(self) -> Added:
+        """Closes the connection, and does nothing else."""
+        return self._aim(Action(kind="lose_request"))
+
+    def lose_response(self) -> Added:
+        """Does what was asked, and closes the connection in place of the response."""
+        return self._aim(Action(kind="lose_response"))
+
+    def no_response(self) -> Added:
+        """Does what was asked, and stays silent on this connection until the client gives up."""
+        return self._aim(Action(kind="no_response"))
+
+    def delay(self, seconds: float, *, after_work: bool = False) -> Added:
+        """Waits before the work, which is done even if the client has left by then; or before the response."""
+        __tracebackhide__ = True
+        return self._aim(Action(kind="delay", seconds=seconds, after_work=after_work))
+
+    def late(self, seconds: float = 0.5) -> Added:
+        """Closes the connection at once, and does the work this much later: after the client's next attempt."""
+        __tracebackhide__ = True
+        return self._aim(Action(kind="late", seconds=seconds))
+
+    def throttle(self, seconds: float) -> Added:
+        """Responds with this throttle time, and serves the connection no further for so long, as a quota does."""
+        __tracebackhide__ = True
+        return self._aim(Action(kind="throttle", seconds=seconds))
+
+    def hold(self, *, after_work: bool = False) -> Added:
+        """A breakpoint: keeps the request, or with `after_work` its response, until `release()` or `drop()`."""
+        return self._aim(Action(kind="hold", after_work=after_work))
+
+    def kill(
+        self, program: Program | AsyncProgram | None = None, *, after_work: bool = False, seconds: float | None = None
+    ) -> Added:
+        """Kills a program of `klamm.run`, by default the sender, and loses the request or its response.
+
+        With `seconds`, the program runs on for this long while the request is held. It is restarted as after a crash.
+        """
+        __tracebackhide__ = True
+        self.is_used = True
+        if not isinstance(program, Program | AsyncProgram | None):
+            raise TypeError(f"kill takes what klamm.run has returned, not {program!r}")
+        rule = FaultRule(self._selector, Action(kind="kill", after_work=after_work, seconds=seconds))
+        return self._add(rule, program.program if isinstance(program, AsyncProgram) else program)
+
+    def evict(self) -> Added:
+        """Removes the client from its group just before the work. A request without a group stands for all groups."""
+        return self._aim(Action(kind="evict"))
+
+    def rebalance(self) -> Added:
+        """Begins a rebalance just before the work. A request without a group stands for all groups.
+
+        The request waits up to 3.5 s for a heartbeat to tell the members.
+        """
+        return self._aim(Action(kind="rebalance"))
+
+    def move_coordinator(self) -> Added:
+        """Gives the group to another broker just before the work."""
+        return self._aim(Action(kind="move_coordinator"))
+
+    def move_leader(self) -> Added:
+        """Gives the partition to another leader just before the work."""
+        return self._aim(Action(kind="move_leader"))
+
+    def kill_broker(self, *, after_work: bool = False) -> Added:
+        """Kills the broker that has the request, and starts it again."""
+        return self._aim(Action(kind="kill_broker", after_work=after_work))
+
+    def lose_broker(self) -> Added:
+        """Like `kill_broker`, but first the broker works for a moment without the others. What it acknowledges without
+        them, for acks=1, is lost.
+        """
+        return self._aim(Action(kind="lose_broker"))
+
+    def bad_record(self, kind: BadValue = "malformed") -> Added:
+        """Writes a bad record ahead of those of a Produce request. For seeded records, see `Kit.bad_record`."""
+        __tracebackhide__ = True
+        self.is_used = True
+        if self._selector.api != "Produce" or kind not in VALUES:
+            raise ValueError(f'bad_record needs on("Produce") and one of {", ".join(VALUES)}')
+        return self._aim(Action(kind="bad_record", record=kind))
+
+    def _aim(self, action: Action) -> Added:
+        __tracebackhide__ = True
+        self.is_used = True
+        return self._add(FaultRule(self._selector, action))

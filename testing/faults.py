@@ -1,0 +1,135 @@
+"""The faults of one kit: it remembers those that a test has added, so that one that never fired can fail the test."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Generator
+from types import TracebackType
+from typing import Any, Self
+
+from ..deploy.control.fault import Fault
+from ..deploy.control.rule_check import check_broker
+from ..deploy.machine.errors import ClusterStateError
+from ..faults.fault_rule import Action, FaultRule, Selector
+from .fault_target import Added, FaultTarget
+from .interruption import Interruption
+from .kit_client import KitClient
+from .program import Program
+from .programs import Programs
+from .waiting import Twin, awaitable
+
+
+class Faults:
+    """Knows the faults that were added since the last `forget`."""
+
+    def __init__(self, client: KitClient, programs: Programs) -> None:
+        self._client, self._programs = client, programs
+        self._cluster = client.cluster
+        self._added: list[Fault] = []
+        self._targets: list[FaultTarget[Any]] = []
+        self.are_all_optional = False
+        """Until `forget`. The explorer's faults may take the requests that those of the test are aimed at."""
+
+    def add(self, rule: FaultRule, program: Program | None = None) -> Fault:
+        """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
+        __tracebackhide__ = True
+        control = self._cluster.control
+        check_broker(rule.selector.broker, self._cluster.layout)
+        fault_id = control.add(rule).id
+        if rule.action.interrupts:
+            fault: Fault = Interruption(self._client, self._programs, fault_id, rule, program)
+        else:
+            fault = Fault(control, fault_id, rule, self._client.waits)
+        self._added.append(fault)
+        return fault
+
+    def expect_action(self, target: FaultTarget[Added]) -> FaultTarget[Added]:
+        """Returns the target. If it gets no action, the test has forgotten one, and would pass without any fault."""
+        self._targets.append(target)
+        return target
+
+    def unfired(self) -> list[Fault]:
+        return [each for each in self._added if not each.is_optional and not each.hits]
+
+    def problems(self) -> list[str]:
+        """A line for each fault that never fired, or could not be carried out."""
+        if self.are_all_optional:
+            return []
+        unfired = [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+        unfired += [
+            f"A fault has no action: {each!r}\n  call one on it, such as .lose_response() or .hold()"
+            for each in self._targets
+            if not each.is_used
+        ]
+        return unfired + [each.problem for each in self._interruptions() if each.problem and not each.is_optional]
+
+    def end(self) -> None:
+        """Removes all faults of the cluster. Those that never fired are still known."""
+        if self._cluster.layout.is_testing:
+            self._cluster.control.clear()
+        self.end_interruptions()
+
+    def end_interruptions(self) -> None:
+        """Ends the threads of the faults that have one."""
+        for each in self._interruptions():
+            each.remove()
+
+    def end_own(self) -> None:
+        """Removes those that this kit has added, in a cluster that others use as well."""
+        with contextlib.suppress(ClusterStateError, ValueError):  # the cluster was stopped, and its faults are gone
+            for each in self._added:
+                each.remove()
+
+    def forget(self) -> None:
+        """Forgets the faults, and the requests seen."""
+        self._added, self._targets, self.are_all_optional = [], [], False
+        if self._cluster.layout.is_testing:
+            self._cluster.control.forget_requests()
+
+    def _interruptions(self) -> list[Interruption]:
+        return [each for each in self._added if isinstance(each, Interruption)]
+
+
+def slow_broker(broker: int, seconds: float) -> FaultRule:
+    """Only requests of clients wait, so the broker stays in touch with the cluster and keeps its leaderships."""
+    return FaultRule(Selector(broker=broker, times=None), Action(kind="delay", seconds=seconds))
+
+
+class AsyncFault(Twin[Fault]):
+    """A `Fault` for async code. The end of an `async with` block removes it."""
+
+    def __init__(self, fault: Fault) -> None:
+        super().__init__(lambda: fault)
+        self._fault = fault
+        self.id = fault.id
+        self.rule = fault.rule
+
+    def __repr__(self) -> str:
+        return repr(self._fault)
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        """It is in force already. Awaiting it is allowed, as with everything else of `klamm.aio`."""
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.remove()
+
+    @property
+    def hits(self) -> int:
+        """See `Fault.hits`."""
+        return self._fault.hits
+
+    def optional(self) -> Self:
+        """See `Fault.optional`."""
+        self._fault.optional()
+        return self
+
+    wait = awaitable(Fault.wait)
+    release = awaitable(Fault.release)
+    drop = awaitable(Fault.drop)
+    remove = awaitable(Fault.remove)

@@ -1,0 +1,301 @@
+"""A consumer group of a test: waits until it has read everything or has settled, and disturbs it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, Final
+
+from ..deploy.machine.errors import ClusterStateError
+from ..deploy.machine.polling import poll
+from ..proto.errors import GroupIdNotFoundError
+from ..proto.identifiers import TopicPartition
+from .kit_client import KitClient
+from .leaders import move_leader
+from .topic import described
+from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, monotonic, wait_for
+
+if TYPE_CHECKING:
+    from ..client.structs import GroupDescription, MemberDescription
+
+_OFFSETS_TOPIC: Final = "__consumer_offsets"
+_PARTITIONS_SHOWN_MAX: Final = 8
+_READ_COMMITTED: Final = 1
+_POSITIONS_SECONDS_MAX: Final = 1.0
+
+
+class Group:
+    """A consumer group, which need not exist yet. `klamm.group(name)` returns it."""
+
+    def __init__(self, client: KitClient, name: str) -> None:
+        if not isinstance(name, str) or not name:
+            raise ValueError(f"a group needs a name, the `group.id` of its consumers, not {name!r}")
+        self._client = client
+        self.name = name
+
+    def __repr__(self) -> str:
+        return f"<Group {self.name}>"
+
+    def members(self) -> list[MemberDescription]:
+        """Returns the members, each with its `client_id` and its `assignment`."""
+        found = wait_for(self._described, f"the coordinator of group {self.name!r}")
+        return list(found.members) if found else []
+
+    def committed(self) -> dict[TopicPartition, int]:
+        """Returns the committed offsets, such as `{("orders", 0): 17}`."""
+        return wait_for(self._committed, f"the coordinator of group {self.name!r}")
+
+    def wait_caught_up(
+        self, *topics: str, partitions: Collection[int] | None = None, timeout_s: float = WAIT_SECONDS_MAX
+    ) -> None:
+        """Waits until the group has committed every record of `topics`; by default of all topics that it reads.
+
+        Markers at the end of a log need no commit, nor do aborted records if the consumers skip them. While a
+        transaction is open there, the group is not caught up.
+
+        `partitions` is for consumers that use `assign()` and read only some.
+
+        :raises WaitTimeoutError: names the partitions that are behind, and the state of the group
+        """
+        __tracebackhide__ = True
+        if not all(isinstance(topic, str) for topic in topics):
+            raise TypeError(f'wait_caught_up takes names of topics, as in ("orders", timeout_s=5), not {topics!r}')
+        last_commit = _LastCommit()
+
+        def look() -> NotYet | None:
+            # The offsets are read before the logs: a program that writes to a topic it reads does so before it commits.
+            group, committed = self._described(), self._committed()
+            names = set(topics) or self._topics_read(group, committed)
+            behind = [
+                f"{partition}: {reason}{_unassigned(group, partition)}"
+                for partition in self._partitions_of(names)
+                if partitions is None or partition.partition in partitions
+                if (reason := self._behind(partition, committed.get(partition))) is not None
+            ]
+            behind += [f"there is no topic {name!r}" for name in topics if described(self._client, name) is None]
+            if names and not behind:
+                return None
+            if len(behind) > _PARTITIONS_SHOWN_MAX:
+                behind[_PARTITIONS_SHOWN_MAX:] = [f"{len(behind) - _PARTITIONS_SHOWN_MAX} more partitions"]
+            return NotYet("; ".join((*behind, self._state(group), last_commit.describe(committed))))
+
+        self._client.waits.wait_for(look, f"group {self.name!r} to catch up", timeout_s)
+
+    def wait_stable(
+        self, members: int | None = None, *, timeout_s: float = WAIT_SECONDS_MAX
+    ) -> list[MemberDescription]:
+        """Waits until no rebalance is going on and the group has `members` members; by default any number but 0.
+        Returns them.
+
+        :raises WaitTimeoutError: names the state and the members
+        """
+        __tracebackhide__ = True
+
+        def look() -> list[MemberDescription] | NotYet:
+            group = self._described()
+            present = list(group.members) if group else []
+            if members == 0 and not present:
+                return []
+            if group is not None and group.state == "Stable" and present and members in (None, len(present)):
+                return present
+            shown = (f"{each.client_id} has [{', '.join(map(str, each.assignment))}]" for each in present)
+            return NotYet("; ".join((self._state(group), *shown)))
+
+        count = "" if members is None else f" with {_members(members)}"
+        found = self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
+        # A consumer that resets to "latest" would miss what the test seeds before it has looked up the end. One that is
+        # not being polled never does, so this is not worth a time-out.
+        poll(lambda: self._have_positions(found), deadline=monotonic() + min(timeout_s, _POSITIONS_SECONDS_MAX))
+        return found
+
+    def coordinator(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
+        """Returns the broker that coordinates the group. If that one is down, it waits for the next."""
+        __tracebackhide__ = True
+        cluster = self._client.cluster
+
+        def look() -> int | NotYet:
+            port = self._client.coordinator_port(self.name)
+            [broker] = [spec.node_id for spec in cluster.layout.brokers if spec.port == port]
+            return broker if cluster.is_running(broker) else NotYet(f"broker {broker} does not run")
+
+        return wait_for(look, f"the coordinator of group {self.name!r}", timeout_s)
+
+    def move_coordinator(self, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
+        """Lets another broker coordinate the group, as in a rolling restart, and returns its id. The members stay.
+
+        :raises ValueError: there is no other broker that can
+        """
+        __tracebackhide__ = True
+        self.coordinator(timeout_s=timeout_s)  # creates the topic of offsets
+        topic = wait_for(lambda: described(self._client, _OFFSETS_TOPIC) or NotYet("it is missing"), _OFFSETS_TOPIC)
+        partition = TopicPartition(_OFFSETS_TOPIC, partition_of(self.name, len(topic.partitions)))
+        broker = move_leader(self._client, partition, to, timeout_s)
+        wait_for(self._committed, f"broker {broker} to load group {self.name!r}", timeout_s)
+        return broker
+
+    def _have_positions(self, members: Collection[MemberDescription]) -> bool:
+        requests = self._client.requests()
+        known = {
+            (seen.client, each.topic, each.partition)
+            for seen in requests
+            if seen.api == "Fetch" or (seen.api == "ListOffsets" and seen.answered is not None)
+            for each in seen.partitions
+            if each.error is None
+        }
+        return not requests or all((each.client_id, *name) in known for each in members for name in each.assignment)
+
+    def rebalance(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Begins a rebalance, in which the members give up their partitions and get them again. Each learns of it
+        with its next heartbeat; `wait_stable` waits for the end. With a cooperative assignor of the classic protocol,
+        they join again and keep their partitions.
+
+        :raises ClusterStateError: the group has no members, or is a share group
+        """
+        __tracebackhide__ = True
+        found = wait_for(self._described, f"the coordinator of group {self.name!r}", timeout_s)
+        if found is not None and found.type == "share":
+            raise ClusterStateError(f"{self.name!r} is a share group, whose members own no partitions; use evict()")
+        self._disturb("group_rebalance", None, timeout_s)
+
+    def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
+        their next heartbeat or commit: they lose their partitions, and join again.
+
+        :raises ClusterStateError: there is no such member
+        """
+        __tracebackhide__ = True
+        clients = self._disturb("group_evict", client, timeout_s)
+        if client is not None and client not in clients:
+            others = ", ".join(sorted(set(map(repr, clients))))
+            raise ClusterStateError(f"group {self.name!r} has no member with the client id {client!r}, only {others}")
+
+    def _disturb(self, command: str, client: str | None, timeout_s: float) -> list[str]:
+        """Returns the client ids of the members before."""
+        __tracebackhide__ = True
+
+        def look() -> list[str] | NotYet:
+            self.coordinator(timeout_s=timeout_s)  # creates the topic of offsets
+            results = self._client.cluster.control.call(command, {"group": self.name, "client": client})
+            found: list[list[str]] = [each for each in results.values() if each is not None]
+            return max(found, key=len) if found else NotYet("no broker has loaded the group")
+
+        clients = wait_for(look, f"the coordinator of group {self.name!r}", timeout_s)
+        if not clients:
+            raise ClusterStateError(f"group {self.name!r} has no members; call wait_stable() first")
+        return clients
+
+    def _described(self) -> GroupDescription | None:
+        try:
+            found = self._client.admin.describe_consumer_groups([self.name])[self.name]
+        except GroupIdNotFoundError:
+            return None
+        return None if found.state == "Dead" else found
+
+    def _committed(self) -> dict[TopicPartition, int]:
+        offsets = self._client.admin.list_consumer_group_offsets(self.name)
+        return {partition: each.offset for partition, each in offsets.items()}
+
+    def _topics_read(self, group: GroupDescription | None, committed: Iterable[TopicPartition]) -> set[str]:
+        members = group.members if group else ()
+        subscribed = {name for each in members for name in (*each.topics, *(p.topic for p in each.assignment))}
+        if subscribed and group is not None and group.state == "Stable":
+            return subscribed
+        # Consumers that use assign() are no members, and during a rebalance the coordinator does not tell the topics.
+        asked = {
+            each.topic for seen in self._client.requests("OffsetFetch", group=self.name) for each in seen.partitions
+        }
+        return subscribed | asked | {partition.topic for partition in committed}
+
+    def _partitions_of(self, names: Iterable[str]) -> list[TopicPartition]:
+        topics = filter(None, (described(self._client, name) for name in sorted(names)))
+        return [TopicPartition(topic.name, each.partition) for topic in topics for each in topic.partitions]
+
+    def _behind(self, partition: TopicPartition, committed: int | None) -> str | None:
+        """None if no record is left for the group in this partition."""
+        bounds = self._client.bounds(partition)
+        start, stable, end = (
+            max(committed or 0, bounds.log_start_offset),
+            bounds.last_stable_offset,
+            bounds.log_end_offset,
+        )
+        reason = f"committed {'nothing' if committed is None else committed} of {end}"
+        if start >= end:
+            return None
+        if self._has_records(partition, start, stable, committed=True):
+            return reason
+        if stable < end:
+            return f"{reason}, and a transaction is open at {stable}" if stable < bounds.high_watermark else reason
+        if self._has_records(partition, start, end, committed=False) and self._may_read_aborted_records():
+            return f"{reason}, of which the last were aborted"
+        return None
+
+    def _has_records(self, partition: TopicPartition, start: int, end: int, *, committed: bool) -> bool:
+        """False if there are only markers and gaps between the offsets, and with `committed` aborted records."""
+        while start < end:
+            records, after = self._client.fetch(partition, start, committed=committed)
+            if records or after <= start:
+                return True
+            start = after
+        return False
+
+    def _may_read_aborted_records(self) -> bool:
+        """Else a test that expects its program to skip them could pass before the program has got to them."""
+        requests = self._client.requests()
+        clients = {each.client for each in requests if each.group == self.name}
+        levels = {each.isolation_level for each in requests if each.api == "Fetch" and each.client in clients}
+        return bool(clients) and _READ_COMMITTED not in levels
+
+    def _state(self, group: GroupDescription | None) -> str:
+        if group is not None and group.type == "share":
+            return "it is a share group, which commits nothing: use klamm.queue(name).wait_drained()"
+        if group is not None:
+            return f"{_members(len(group.members))}, {group.state}"
+        others = [each.group_id for each in self._client.admin.list_consumer_groups()]
+        return "no consumer has joined this group" + (f" (there are: {', '.join(others)})" if others else "")
+
+
+class AsyncGroup(Twin[Group]):
+    """`Group` for async code."""
+
+    members = awaitable(Group.members)
+    committed = awaitable(Group.committed)
+    wait_caught_up = awaitable(Group.wait_caught_up)
+    wait_stable = awaitable(Group.wait_stable)
+    coordinator = awaitable(Group.coordinator)
+    move_coordinator = awaitable(Group.move_coordinator)
+    rebalance = awaitable(Group.rebalance)
+    evict = awaitable(Group.evict)
+
+
+class _LastCommit:
+    """Notices when the committed offsets change during a wait."""
+
+    def __init__(self) -> None:
+        self._offsets: dict[TopicPartition, int] | None = None
+        self._changed_at: float | None = None
+
+    def describe(self, offsets: dict[TopicPartition, int]) -> str:
+        if self._offsets not in (None, offsets):
+            self._changed_at = monotonic()
+        self._offsets = offsets
+        if self._changed_at is None:
+            return "no progress during this wait" if offsets else "no commit so far"
+        return f"last commit {monotonic() - self._changed_at:.0f} s ago"
+
+
+def partition_of(group: str, partition_count: int) -> int:
+    """The partition of __consumer_offsets that has a group: by Java's `String.hashCode`, as in Kafka."""
+    data = group.encode("utf-16-be", "surrogatepass")
+    code = 0
+    for index in range(0, len(data), 2):
+        code = (31 * code + int.from_bytes(data[index : index + 2])) % 2**32
+    return min(code, 2**32 - code) % 2**31 % partition_count
+
+
+def _members(count: int) -> str:
+    return f"{count} member{'' if count == 1 else 's'}"
+
+
+def _unassigned(group: GroupDescription | None, partition: TopicPartition) -> str:
+    if group is None or group.state != "Stable" or any(partition in each.assignment for each in group.members):
+        return ""
+    return ", assigned to no member"

@@ -1,0 +1,154 @@
+"""Faults in which something happens around a request: its program is killed, its group rebalances, its broker dies.
+
+The broker only holds the request. A thread of the test's process then does the rest, and lets the request go.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable
+from typing import Final
+
+from ..deploy.control.fault import Fault
+from ..deploy.machine.errors import ClusterStateError, DeployError
+from ..deploy.machine.polling import monotonic, pause, poll
+from ..faults.fault_rule import FaultRule
+from ..faults.seen_request import SeenRequest
+from ..proto.errors import KafkaError
+from .group import Group
+from .kit_client import KitClient
+from .program import Program
+from .programs import Programs
+from .topic import Topic
+
+_LOOK_SECONDS: Final = 0.02
+_HEARTBEATS: Final = ("Heartbeat", "ConsumerGroupHeartbeat", "StreamsGroupHeartbeat")
+_HEARTBEAT_SECONDS_MAX: Final = 3.5
+"""Clients send one every three seconds. It may be stuck behind the held request, and is then served right after it."""
+_ACK_SECONDS_MAX: Final = 5.0
+_ALONE_SECONDS: Final = 0.2
+"""How long a broker that is about to be lost goes on without the others."""
+
+
+class Interruption(Fault):
+    """A fault with a thread that carries out its action at each request that it holds. `wait` waits for that, too."""
+
+    def __init__(
+        self, client: KitClient, programs: Programs, fault_id: int, rule: FaultRule, program: Program | None
+    ) -> None:
+        super().__init__(client.cluster.control, fault_id, rule, client.waits)
+        self._client, self._programs, self._program = client, programs, program
+        self._ended = threading.Event()
+        self._done = 0  # the number of hits whose action is over
+        self.problem: str | None = None
+        """Why the action could not be carried out."""
+        self._thread = threading.Thread(target=self._run, name="klamm-testing-fault", daemon=True)
+        self._thread.start()
+
+    def remove(self) -> None:
+        """Ends the fault, after an action that has begun is over."""
+        self._ended.set()
+        super().remove()
+        self._thread.join()
+
+    def _hit(self, hits: int) -> SeenRequest | None:
+        request = self._control.wait_for_hit(self.id, hits, _LOOK_SECONDS)
+        if request is not None and self._done < hits:
+            pause(_LOOK_SECONDS)
+        if self.problem is not None:
+            raise ClusterStateError(self.problem)
+        return request if self._done >= hits else None
+
+    def _run(self) -> None:
+        act: Callable[[SeenRequest], None] = getattr(self, f"_{self.rule.action.kind}")
+        while not self._control.status(self.id).is_removed:
+            if (request := self._control.wait_for_held(self.id, 10.0)) is None:
+                continue
+            hits = self.hits
+            try:
+                act(request)
+            except (DeployError, KafkaError, ValueError) as error:
+                self.problem = f"{self!r} could not be carried out: {error}"
+                with contextlib.suppress(DeployError):
+                    self.release()
+            self._done = max(self._done + 1, hits)
+
+    # --- one method for each kind of action ----------------------------------------------------------------------
+
+    def _kill(self, request: SeenRequest) -> None:
+        if self._ended.wait(self.rule.action.seconds or 0):
+            return
+        program = self._program or self._programs.sender_of(request)
+        if program is None:
+            raise ClusterStateError("no program is running that klamm.run has started")
+        program.crash(while_down=self.drop)
+
+    def _evict(self, request: SeenRequest) -> None:
+        for group in self._groups_of(request):
+            clients = {member.client_id for member in Group(self._client, group).members()}
+            Group(self._client, group).evict(client=request.client if request.client in clients else None)
+        self.release()
+
+    def _rebalance(self, request: SeenRequest) -> None:
+        """A quick test would be over before the next heartbeat tells the members, so the request waits for that."""
+        groups = self._groups_of(request, with_queues=False)
+        for group in groups:
+            Group(self._client, group).rebalance()
+
+        def is_known() -> bool:
+            later = (each for each in self._control.requests() if each.began > request.began and each.group in groups)
+            return self._ended.is_set() or any(each.api in _HEARTBEATS and not each.is_routine for each in later)
+
+        if request.api not in _HEARTBEATS:
+            poll(is_known, deadline=monotonic() + _HEARTBEAT_SECONDS_MAX)
+        self.release()
+
+    def _move_coordinator(self, request: SeenRequest) -> None:
+        for group in self._groups_of(request):
+            Group(self._client, group).move_coordinator()
+        self.release()
+
+    def _move_leader(self, request: SeenRequest) -> None:
+        selector = self.rule.selector
+        named = [each for each in request.partitions if selector.selects(each.topic, each.partition)]
+        if not named:
+            raise ClusterStateError(f"this {request.api} request names no partition")
+        Topic(self._client, named[0].topic).move_leader(named[0].partition or 0)
+        self.release()
+
+    def _kill_broker(self, request: SeenRequest) -> None:
+        self._client.cluster.kill(request.broker)
+        self.release()
+        self._client.cluster.start_node(request.broker)
+
+    def _lose_broker(self, request: SeenRequest) -> None:
+        self._client.cluster.cut_off(request.broker)
+        self._control.requests()  # a round trip: the broker has now handled the signal that closes its connections
+        self.release()
+        if request.acks in (0, 1):  # without the others, it never answers acks=all
+            poll(
+                lambda: any(each.id == request.id and each.outcome != "pending" for each in self._control.requests()),
+                deadline=monotonic() + _ACK_SECONDS_MAX,
+            )
+        # A request counts as answered before its response is written. If that died with the broker, the client would
+        # send the records again, and none would be lost. The round trip waits for a broker that did not run meanwhile.
+        pause(_ALONE_SECONDS)
+        self._control.requests()
+        self._kill_broker(request)
+
+    def _bad_record(self, request: SeenRequest) -> None:
+        selector = self.rule.selector
+        place = next(each for each in request.partitions if selector.selects(each.topic, each.partition))
+        self._client.bad_records.write(place.topic, place.partition or 0, self.rule.action.record)
+        self.release()
+
+    def _groups_of(self, request: SeenRequest, *, with_queues: bool = True) -> list[str]:
+        """A produce request names no group, so it stands for all that have members."""
+        if request.group is not None:
+            return [request.group]
+        listed = self._client.admin.list_consumer_groups()
+        groups = [each.group_id for each in listed if with_queues or each.type != "share"]
+        if not (groups := [name for name in groups if Group(self._client, name).members()]):
+            raise ClusterStateError("no group has members" + ("" if with_queues else " that own partitions"))
+        return groups

@@ -1,0 +1,183 @@
+"""A share group of a test: waits until its jobs are done, shows its dead letters, and disturbs it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from ..client.operations import queues
+from ..client.operations.dead_letters import origin_of
+from ..client.operations.wording import count_of
+from ..deploy.machine.errors import ClusterStateError
+from ..deploy.machine.settings import as_texts
+from ..proto.identifiers import TopicPartition
+from .group import Group
+from .kit_client import KitClient
+from .record import Record
+from .topic import Topic, described, ensure_topic
+from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, wait_for
+
+if TYPE_CHECKING:
+    from ..client.admin.share_structs import ShareOffsets
+    from ..client.structs import GroupDescription, MemberDescription
+
+_PARTITIONS_SHOWN_MAX: Final = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeadLetter:
+    """A job that a queue has given up. `topic`, `partition` and `offset` are those of the job."""
+
+    topic: str
+    partition: int
+    offset: int
+    delivery_count: int
+    reason: str
+    record: Record
+    """In the dead-letter topic, with the job's key, value and headers: `letter.record.json`."""
+
+
+class Queue:
+    """A share group. `klamm.queue(name, topic)` returns it."""
+
+    def __init__(self, client: KitClient, name: str) -> None:
+        self._group = Group(client, name)
+        self._client = client
+        self.name = name
+
+    def __repr__(self) -> str:
+        return f"<Queue {self.name}>"
+
+    def members(self) -> list[MemberDescription]:
+        """Returns the workers, each with its `client_id` and its `assignment`."""
+        return self._group.members()
+
+    def progress(self) -> dict[TopicPartition, ShareOffsets]:
+        """Returns the `lag` of each partition, and how many jobs are `waiting`, `in_work` and `delayed`."""
+        return wait_for(lambda: self._look()[1], f"the coordinator of queue {self.name!r}")
+
+    def wait_drained(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Waits until every job is accepted or given up, and all dead letters are written.
+
+        :raises WaitTimeoutError: says which jobs are left, and why
+        """
+        __tracebackhide__ = True
+
+        def look() -> NotYet | None:
+            group, offsets = self._look()
+            left = [f"{name}: {why}" for name, each in sorted(offsets.items()) if (why := self._left(name, each))]
+            if offsets and not left:
+                # A worker may have written a further job into a partition that was looked at before its own.
+                return None if len(offsets) == 1 or self._look()[1] == offsets else NotYet("new jobs keep coming")
+            if len(left) > _PARTITIONS_SHOWN_MAX:
+                left[_PARTITIONS_SHOWN_MAX:] = [f"{len(left) - _PARTITIONS_SHOWN_MAX} more partitions"]
+            return NotYet("; ".join((*left, _workers(group, offsets))))
+
+        self._client.waits.wait_for(look, f"queue {self.name!r} to be drained", timeout_s)
+
+    def wait_members(self, count: int = 1, *, timeout_s: float = WAIT_SECONDS_MAX) -> list[MemberDescription]:
+        """Waits until the queue has exactly this many workers, and returns them."""
+        __tracebackhide__ = True
+
+        def look() -> list[MemberDescription] | NotYet:
+            members = self.members()
+            return members if len(members) == count else NotYet(f"it has {[each.client_id for each in members]}")
+
+        return self._client.waits.wait_for(look, f"queue {self.name!r} to have {count_of(count, 'member')}", timeout_s)
+
+    def dead_letters(self) -> list[DeadLetter]:
+        """Returns the jobs that were given up so far, by topic, partition and offset. Call `wait_drained` first.
+
+        :raises ClusterStateError: the queue has no dead-letter topic
+        """
+        __tracebackhide__ = True
+        settings = wait_for(lambda: queues.queue_settings(self._client.admin, self.name), "the settings of the queue")
+        if not (topic := settings[queues.DEAD_LETTER_TOPIC]):
+            raise ClusterStateError(f"queue {self.name!r} has no dead-letter topic")
+        # A letter is written again if the leader changes at that moment.
+        found = {
+            origin[1:4]: DeadLetter(record=record, **{k: v for k, v in origin._asdict().items() if k != "group"})
+            for record in reversed(Topic(self._client, topic).records())
+            if (origin := origin_of(record.header_list)) is not None and origin.group == self.name
+        }
+        return [found[place] for place in sorted(found)]
+
+    def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
+        their next heartbeat, and join again.
+
+        :raises ClusterStateError: there is no such member
+        """
+        __tracebackhide__ = True
+        self._group.evict(client=client, timeout_s=timeout_s)
+
+    def move_coordinator(self, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
+        """Like `Group.move_coordinator`. The coordinator stores which jobs are done."""
+        __tracebackhide__ = True
+        return self._group.move_coordinator(to=to, timeout_s=timeout_s)
+
+    def _look(self) -> tuple[GroupDescription | None, dict[TopicPartition, ShareOffsets]]:
+        group = queues.find_queue(self._client.admin, self.name)
+        return group, {} if group is None else self._client.admin.list_share_group_offsets(self.name)
+
+    def _left(self, partition: TopicPartition, offsets: ShareOffsets) -> str | None:
+        """None if no job is left in the partition."""
+        if offsets.lag is None or offsets.end_offset is None:
+            return "its leader does not answer"
+        if offsets.lag:
+            return jobs_left(offsets)
+        if described(self._client, partition.topic) is None:
+            return None
+        bounds = self._client.bounds(partition)
+        if offsets.end_offset >= bounds.log_end_offset:
+            return None
+        is_open = bounds.last_stable_offset < bounds.high_watermark
+        return f"a transaction is open at {bounds.last_stable_offset}" if is_open else "new jobs are being written"
+
+
+class AsyncQueue(Twin[Queue]):
+    """`Queue` for async code."""
+
+    members = awaitable(Queue.members)
+    progress = awaitable(Queue.progress)
+    wait_drained = awaitable(Queue.wait_drained)
+    wait_members = awaitable(Queue.wait_members)
+    dead_letters = awaitable(Queue.dead_letters)
+    evict = awaitable(Queue.evict)
+    move_coordinator = awaitable(Queue.move_coordinator)
+
+
+def ensure_queue(client: KitClient, name: str, topics: Collection[str], settings: Mapping[str, object]) -> Queue:
+    """The arguments are those of `Kit.queue`, with the names of the group's settings. None leaves one as it is."""
+    queue = Queue(client, name)
+    if not all(isinstance(topic, str) for topic in topics):
+        raise ValueError(f'a queue takes names of topics, as in queue("mailers", "mails"), not {topics!r}')
+    for topic in topics:
+        ensure_topic(client, topic)
+    given = as_texts({key: value for key, value in settings.items() if value is not None})
+    wait_for(lambda: queues.set_up_queue(client.admin, name, topics, given), f"queue {name!r} to be set up")
+    client.await_metadata()
+    return queue
+
+
+def jobs_left(offsets: ShareOffsets) -> str:
+    """What keeps a partition from being drained, in words. Pure."""
+    problem = f" ({offsets.problem})" if offsets.problem else ""
+    kinds = {
+        "waiting for a worker": offsets.waiting,
+        "held by a worker that has not acknowledged them": offsets.in_work,
+        "in the pause before the next attempt, which klamm.time.advance ends": offsets.delayed,
+        f"waiting for their dead letters{problem}": offsets.archiving,
+    }
+    left = ", ".join(f"{count} {kind}" for kind, count in kinds.items() if count)
+    attempts = queues.attempts_text(offsets.attempts)
+    return f"{left}, from offset {offsets.start_offset} on" + (f" (attempts: {attempts})" if attempts else "")
+
+
+def _workers(group: GroupDescription | None, offsets: Collection[TopicPartition]) -> str:
+    if group is None:
+        return "no worker has joined this queue"
+    if not group.members:
+        return "it has no members" + ("" if offsets else ", and reads no topic")
+    return "members: " + ", ".join(f"{each.client_id} reads {', '.join(each.topics)}" for each in group.members)

@@ -1,0 +1,509 @@
+"""Kit: a cluster for tests, and everything that a test does with it. It is the object behind the fixture `klamm`.
+
+This is a facade. Each ability lives in a module of its own and has a few lines here, and in `AsyncKit` if it waits.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack
+
+from ..client.operations.queues import ATTEMPTS, BACKOFF, LOCK
+from ..deploy.control.fault import Fault
+from ..deploy.control.rule_check import check_filters
+from ..deploy.control.timeline import timeline
+from ..deploy.local import LocalCluster
+from ..deploy.machine.client_settings import REGISTRY_CLIENT
+from ..deploy.machine.security_files import APP
+from ..deploy.machine.settings import as_texts
+from ..deploy.machine.waiting import Condition
+from ..faults.fault_rule import FaultRule, RequestFilter, Selector
+from ..faults.seen_request import SeenRequest
+from ..proto.client_warnings.catalog import ClientWarning
+from ..proto.errors import KafkaError
+from .assertions import Assertions
+from .bad_record import BadRecord, BadRecordKind
+from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
+from .cluster_rules import first_rules
+from .environment import Addresses, login_variables, variables_for
+from .fault_target import FaultTarget
+from .faults import AsyncFault, Faults, slow_broker
+from .group import AsyncGroup, Group
+from .healing import await_health, restore_leaders, revive_nodes
+from .job_queue import AsyncQueue, Queue, ensure_queue
+from .kit_client import KitClient
+from .moved_time import AsyncMovedTime, MovedTime
+from .program import AsyncProgram, Command, Program
+from .programs import Programs
+from .topic import AsyncTopic, Topic, ensure_topic
+from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread, wait_for
+from .warning_finder import WarningFinder
+
+if TYPE_CHECKING:
+    from .schema_cleaning import SchemaCleaner
+
+T = TypeVar("T")
+
+TEST_SETTINGS: Final[Mapping[str, object]] = {
+    "transaction.state.log.num.partitions": 3,
+    "group.share.min.record.lock.duration.ms": 1_000,
+}
+"""They make tests quick, and change nothing that a client relies on."""
+
+
+class Kit(Assertions):
+    """A cluster for tests. Without pytest, write `with Kit() as klamm:`."""
+
+    def __init__(
+        self,
+        cluster: LocalCluster | None = None,
+        *,
+        brokers: int = 3,
+        controllers: int = 1,
+        settings: Mapping[str, object] | None = None,
+        secure: bool = False,
+        spare: bool = True,
+    ) -> None:
+        """Without a `cluster`, the kit has one of its own, which `with` starts and removes.
+
+        `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and rights. With
+        `spare=False`, no further cluster is started ahead for a next test.
+        """
+        self._owns_cluster = cluster is None
+        self._is_attached = False
+        self.cluster: LocalCluster = cluster or LocalCluster(
+            brokers,
+            controllers,
+            settings={**TEST_SETTINGS, **as_texts(settings or {})},
+            secure=secure,
+            testing=True,
+            spare=spare,
+        )
+        """The nodes: `kill`, `pause`, `cut_off`, `start_node` and more."""
+        self.time = MovedTime(self.cluster)
+        """`klamm.time.advance(days=8)` ages sessions, transactions, records and offsets."""
+        self.aio = AsyncKit(self)
+        """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
+        self._client = KitClient(self.cluster)
+        self._programs = Programs(self._client, self.time, self.environment)
+        self._faults = Faults(self._client, self._programs)
+        self._warnings = WarningFinder(self.cluster)
+        self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
+        self._schema_cleaner: SchemaCleaner | None = None
+        self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
+        self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
+
+    @classmethod
+    def attach(cls, folder: str | Path = ".klamm") -> Self:
+        """Returns a kit for the cluster that `klamm up --testing` has started in this folder.
+
+        `close`, or the end of a `with` block, removes the faults of this kit. The cluster goes on, with its records.
+
+        :raises ClusterStateError: the folder has no test cluster, or it is not running
+        """
+        __tracebackhide__ = True
+        from .attached_cluster import AttachedCluster
+
+        kit = cls(AttachedCluster(folder))
+        kit._is_attached = True
+        return kit
+
+    def __repr__(self) -> str:
+        return f"<Kit at {self.bootstrap_servers}>"
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """:raises AssertionError: a fault never fired, or a program has crashed for good"""
+        __tracebackhide__ = True
+        try:
+            if error is None and (problems := [*self._programs.problems(), *self._faults.problems()]):
+                raise AssertionError("\n".join(problems))
+        finally:
+            self.close()
+
+    # --- the cluster ---------------------------------------------------------------------------------------------
+
+    def start(self) -> Self:
+        """Starts the kit's own cluster, and waits until it is ready."""
+        if self._owns_cluster:
+            self.cluster.start()
+        return self
+
+    def close(self) -> None:
+        """Closes the kit's connections, and removes the cluster if it is the kit's own."""
+        try:
+            self._faults.end_interruptions()
+            self._programs.end(also_kept=True)
+            self._client.registry.close()
+            self._client.close()
+            if self._is_attached:
+                self._faults.end_own()
+        finally:
+            if self._owns_cluster or self._is_attached:
+                self.cluster.close()
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The addresses for every Kafka client."""
+        return self.cluster.kafka_bootstrap_servers if self._addresses is None else self._addresses.kafka
+
+    @property
+    def grpc_bootstrap_servers(self) -> str:
+        """The addresses for Klamm's own client."""
+        return self.cluster.bootstrap_servers if self._addresses is None else self._addresses.grpc
+
+    @property
+    def registry_url(self) -> str:
+        """The URL of the schema registry, which starts when it is first needed. See docs/testing/schemas.md.
+
+        :raises DeployError: it is not installed, or did not start
+        """
+        __tracebackhide__ = True
+        self._client.registry.start()
+        return self._registry_address()
+
+    def _registry_address(self) -> str:
+        """Does not start it."""
+        return self._client.registry.url if self._addresses is None else self._addresses.registry
+
+    def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
+        """Returns what a client needs to connect, with the names of its library: "confluent-kafka", "kafka-python",
+        "aiokafka", "java" or "klamm"; and "schema-registry" for the SchemaRegistryClient of confluent-kafka. `user`
+        and `mechanism` matter in a secure cluster.
+        """
+        if client == REGISTRY_CLIENT:
+            self._client.registry.start()
+        return self.cluster.client_settings(client, user, mechanism)
+
+    def environment(self) -> dict[str, str]:
+        """Returns the environment variables that point a program at the cluster."""
+        addresses = Addresses(self.bootstrap_servers, self.grpc_bootstrap_servers, self._registry_address())
+        return {**variables_for(addresses, self._variables), **login_variables(self.cluster.layout)}
+
+    def heal(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Removes all faults, brings all nodes back, and waits until all replicas are in sync. Records stay.
+
+        :raises DeployError: the cluster does not get healthy
+        """
+        __tracebackhide__ = True
+        self._end_faults()
+        await_health(self.cluster, timeout_s)
+
+    def reset(self) -> None:
+        """Heals the cluster and makes it as new: no topics, groups, schemas, open transactions, changed settings or
+        rights.
+
+        The topics of `klamm_topics` are there again, and empty. Quotas and added users go, too. Transactional ids stay
+        known.
+
+        :raises DeployError: the cluster does not get healthy
+        """
+        __tracebackhide__ = True
+        self._end_faults()
+        if self.cluster.layout.is_testing:
+            self.time.forget()
+        self._programs.end()
+        clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
+        await_health(self.cluster, WAIT_SECONDS_MAX)
+        restore_leaders(self._client)
+        if self.cluster.layout.registries:
+            self._schemas().clean()
+        self._faults.forget()
+        self._client.bad_records.forget()
+
+    def _end_faults(self) -> None:
+        """After this, nothing keeps a client from closing."""
+        self._faults.end()
+        with self._client.registry.lock:
+            if revive_nodes(self.cluster):
+                self._client.close()
+
+    def _schemas(self) -> SchemaCleaner:
+        from .schema_cleaning import SchemaCleaner  # imported here, because most tests need no HTTP client
+
+        self._schema_cleaner = self._schema_cleaner or SchemaCleaner(self._client)
+        return self._schema_cleaner
+
+    def _declare_topics(self) -> None:
+        """From now on, `reset` empties the topics that exist, and does not delete them."""
+        admin = self._client.admin
+        self._baseline.empty_topics = wait_for(lambda: shapes(admin, user_topics(self._client)), "the list of topics")
+
+    def _keep(self) -> Callable[[], None]:
+        """`reset` leaves alone what the cluster has now, until the returned function is called."""
+        kept = wait_for(lambda: snapshot(self._client, self._baseline), "a description of the cluster")
+        self._baseline.kept.append(kept)
+        end_programs, end_schemas = self._programs.keep(), self._schemas().keep()
+
+        def release() -> None:
+            self._baseline.kept.remove(kept)
+            end_schemas()
+            end_programs()
+
+        return release
+
+    # --- topics, groups and waits --------------------------------------------------------------------------------
+
+    def topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        *,
+        replicas: int | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> Topic:
+        """Returns a topic, and creates it if it is missing. One that exists gets further `partitions` and `settings`.
+
+        A new one has one partition by default.
+
+        :raises ValueError: it exists with more partitions, or other replicas
+        :raises KafkaError: the name or a setting is not valid
+        """
+        __tracebackhide__ = True
+        try:
+            ensure_topic(self._client, name, partitions, replicas, settings)
+        except (KafkaError, ValueError) as error:  # the user's mistake: the frames below would only distract
+            raise error.with_traceback(None) from None
+        return Topic(self._client, name)
+
+    def group(self, name: str) -> Group:
+        """Returns a consumer group, which need not exist yet."""
+        return Group(self._client, name)
+
+    def queue(
+        self,
+        name: str,
+        *topics: str,
+        attempts: int | None = None,
+        lock_s: float | None = None,
+        backoff_s: float | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> Queue:
+        """Returns a share group, and sets it up: it begins at the earliest record, and has a dead-letter topic.
+
+        Missing `topics` are created. `attempts` is the most deliveries of a job, `lock_s` how long a worker may hold
+        one (at least 1), and `backoff_s` the first pause after a failure. `settings` are any others of a group.
+
+        :raises KafkaError: a setting is not valid, or the group is of another type
+        """
+        __tracebackhide__ = True
+        seconds = {LOCK: lock_s, BACKOFF: backoff_s}
+        given = {ATTEMPTS: attempts, **{key: round(1000 * each) for key, each in seconds.items() if each is not None}}
+        try:
+            return ensure_queue(self._client, name, topics, {**given, **(settings or {})})
+        except (KafkaError, ValueError) as error:
+            raise error.with_traceback(None) from None
+
+    def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Calls `condition` until its result is true, and returns the result. It may be async, and it may assert.
+
+        :raises WaitTimeoutError: this took too long; the message has the last result or failed assertion
+        """
+        __tracebackhide__ = True
+        return self._client.waits.wait_until(condition, timeout_s, what)
+
+    # --- programs ------------------------------------------------------------------------------------------------
+
+    def run(
+        self,
+        command: Command,
+        *,
+        restart: bool = True,
+        env: Mapping[str, object] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+    ) -> Program:
+        """Starts a program with `environment()` and `env` added to its variables. It ends with the test.
+
+        `command` is a list, or a text that is split as a shell would. "python" is the Python of the test.
+
+        With `restart`, it is started again when it crashes, and the explorer may kill it. Its group sessions and open
+        transactions end with each crash. Three crashes in a row with no fault between them end the test's waits with
+        its last output. Without `restart` the first does, unless the test takes the exit code with `wait`.
+
+        :raises ProgramError: there is no such command or folder
+        """
+        __tracebackhide__ = True
+        return self._programs.run(command, restart=restart, env=env, cwd=cwd)
+
+    def bad_record(self, topic: str | None, kind: BadRecordKind = "malformed") -> None:
+        """Puts a bad record ahead of those that are next seeded into the topic (None: into any).
+
+        "malformed", "null", "empty" and "no_fields" (`{}`) are hidden from `records`. "duplicate" and "aborted" are
+        copies of the first record.
+        """
+        __tracebackhide__ = True
+        self._client.bad_records.waiting.append(BadRecord(topic, kind))
+
+    # --- faults, and the requests seen ---------------------------------------------------------------------------
+
+    def on(
+        self,
+        api: str | None = None,
+        *,
+        nth: int = 1,
+        times: int | None = 1,
+        rate: float = 1.0,
+        seed: int = 0,
+        **filters: Unpack[RequestFilter],
+    ) -> FaultTarget[Fault]:
+        """Selects requests for a fault, which a method of the result adds: `klamm.on("Produce").lose_response()`.
+
+        `api` is Kafka's name; without it, requests of all APIs match. From the `nth` matching request on, `times`
+        requests are hit (None: all), each with the probability `rate`, drawn from `seed`. See docs/testing/faults.md.
+
+        The filters are `topic`, `partition`, `group`, `transactional_id`, `client` (the client id), `user` and
+        `broker`. A request matches a topic or partition if it is about it, alone or among others.
+
+        For the schema registry, `api` is a name such as "RegisterSchema", and `subject` is a further filter. See
+        docs/testing/schemas.md. A fault with neither is only for brokers.
+
+        A fault after the work passes over a write that the broker itself has refused for the moment, for example
+        because the topic is still being created, unless it has `times=None`.
+
+        :raises ValueError: no request could match
+        """
+        __tracebackhide__ = True
+        check_filters(filters)
+        selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
+        return self._faults.expect_action(FaultTarget(selector, self.add_fault))
+
+    def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
+        """Like `on`, for a fault that is given as a value. `program` is that of `kill`."""
+        __tracebackhide__ = True
+        return self._faults.add(rule, program)
+
+    def slow_broker(self, broker: int, seconds: float) -> Fault:
+        """Delays every request of clients to this broker, until the fault is removed. This causes no failover."""
+        __tracebackhide__ = True
+        return self.add_fault(slow_broker(broker, seconds))
+
+    def unfired_faults(self) -> list[Fault]:
+        """Returns the faults that have hit no request and are not optional. They fail the test."""
+        return self._faults.unfired()
+
+    def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
+        """Returns the requests that clients have sent in this test, oldest first. The filters are those of `on`.
+
+        The newest 50,000 are kept, and beside them the newest 5,000 empty fetches and heartbeats.
+
+        :raises ValueError: no request could match
+        """
+        __tracebackhide__ = True
+        return self.cluster.control.requests(api, **filters)
+
+    def timeline(self, last: int = 30, **filters: Unpack[RequestFilter]) -> str:
+        """Returns the last requests as a table, without those that only keep a client connected.
+
+        Equal requests in a row share a line. The first requests that a fault has hit are shown however old they are.
+        """
+        return timeline(self.requests(**filters), last)
+
+    def warnings(self) -> list[ClientWarning]:
+        """Returns the mistakes of clients since the test began, each with its remedy. See
+        docs/testing/client-warnings.md.
+        """
+        return self._warnings.find()
+
+
+class AsyncKit(Twin[Kit]):
+    """The calls of `Kit` that wait, for async code. They never block the event loop."""
+
+    def __init__(self, kit: Kit) -> None:
+        super().__init__(lambda: kit)
+        self._kit = kit
+        self.time = AsyncMovedTime(lambda: kit.time)
+
+    heal = awaitable(Kit.heal)
+    reset = awaitable(Kit.reset)
+    requests = awaitable(Kit.requests)
+    timeline = awaitable(Kit.timeline)
+    warnings = awaitable(Kit.warnings)
+    assert_exactly_once = awaitable(Kit.assert_exactly_once)
+    assert_at_least_once = awaitable(Kit.assert_at_least_once)
+    assert_in_order = awaitable(Kit.assert_in_order)
+
+    async def registry_url(self) -> str:
+        """Like `Kit.registry_url`, which waits while the registry starts."""
+        __tracebackhide__ = True
+        return await in_thread(lambda: self._kit.registry_url)
+
+    async def run(
+        self,
+        command: Command,
+        *,
+        restart: bool = True,
+        env: Mapping[str, object] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+    ) -> AsyncProgram:
+        """Like `Kit.run`."""
+        __tracebackhide__ = True
+        return AsyncProgram(self._kit.run(command, restart=restart, env=env, cwd=cwd))
+
+    def on(
+        self,
+        api: str | None = None,
+        *,
+        nth: int = 1,
+        times: int | None = 1,
+        rate: float = 1.0,
+        seed: int = 0,
+        **filters: Unpack[RequestFilter],
+    ) -> FaultTarget[AsyncFault]:
+        """Like `Kit.on`. The fault is in force when it is returned; its waits are awaited."""
+        __tracebackhide__ = True
+        check_filters(filters)
+        selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
+        return self._kit._faults.expect_action(FaultTarget(selector, self.add_fault))
+
+    def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:
+        """Like `Kit.add_fault`."""
+        __tracebackhide__ = True
+        return AsyncFault(self._kit.add_fault(rule, program))
+
+    def slow_broker(self, broker: int, seconds: float) -> AsyncFault:
+        """Like `Kit.slow_broker`."""
+        __tracebackhide__ = True
+        return self.add_fault(slow_broker(broker, seconds))
+
+    def topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        *,
+        replicas: int | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> AsyncTopic:
+        """Like `Kit.topic`. Await the result, or one of its methods."""
+        return AsyncTopic(name, lambda: self._kit.topic(name, partitions, replicas=replicas, settings=settings))
+
+    def group(self, name: str) -> AsyncGroup:
+        """Like `Kit.group`."""
+        group = self._kit.group(name)
+        return AsyncGroup(lambda: group)
+
+    async def queue(
+        self,
+        name: str,
+        *topics: str,
+        attempts: int | None = None,
+        lock_s: float | None = None,
+        backoff_s: float | None = None,
+        settings: Mapping[str, object] | None = None,
+    ) -> AsyncQueue:
+        """Like `Kit.queue`."""
+        __tracebackhide__ = True
+        options: dict[str, Any] = {"attempts": attempts, "lock_s": lock_s, "backoff_s": backoff_s, "settings": settings}
+        queue = await in_thread(lambda: self._kit.queue(name, *topics, **options))
+        return AsyncQueue(lambda: queue)
+
+    async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Like `Kit.wait_until`. The condition runs in the calling task."""
+        __tracebackhide__ = True
+        return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)

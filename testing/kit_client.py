@@ -1,0 +1,221 @@
+"""The kit's own connection to its cluster: an admin client, and the calls that read and write logs.
+
+Its client id keeps it out of faults, of the requests seen, and of warnings. Each call ends within a few seconds; the
+caller repeats it with `wait_for`.
+"""
+
+from __future__ import annotations
+
+import threading
+import uuid
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Unpack
+
+from ..client.admin import Admin
+from ..client.config import admin_config
+from ..client.network.cluster_client import ClusterClient
+from ..client.network.loop_thread import loop_thread
+from ..deploy.machine.polling import monotonic
+from ..deploy.machine.readiness import await_metadata
+from ..deploy.machine.security_files import ADMIN
+from ..faults.fault_rule import RequestFilter
+from ..faults.seen_request import KIT_CLIENT_PREFIX, SeenRequest
+from ..proto import broker_pb2 as pb
+from ..proto.digest_pb2 import DigestReplicaRequest
+from ..proto.errors import LeaderNotAvailableError, error_for
+from ..proto.identifiers import NONE_ID, TopicPartition
+from ..proto.records.aborted_batches import AbortedBatches
+from ..proto.records.batch import batches
+from ..transport.real_time import wall_time
+from .bad_records import BadRecords
+from .kit_registry import KitRegistry
+from .record import Decode, Record, Seed
+from .record_schemas import RecordSchemas
+from .waiting import WAIT_SECONDS_MAX, NotYet, Waits, wait_for
+
+if TYPE_CHECKING:
+    from ..client.structs import RecordMetadata
+    from ..deploy.local import LocalCluster
+
+CHANGE_TIMEOUT_MS: Final = 30_000
+"""For calls that change the cluster, and so cannot simply be repeated."""
+SCHEMAS_TOPIC: Final = "_schemas"
+"""The log of the schema registry."""
+_CALL_TIMEOUT_MS: Final = 3000
+_FETCH_BYTES: Final = 1024 * 1024
+
+
+class LogBounds(NamedTuple):
+    """The offsets of a partition's leader. None is larger than the next one."""
+
+    log_start_offset: int
+    last_stable_offset: int
+    high_watermark: int
+    log_end_offset: int
+
+
+class KitClient:
+    """Connects at its first use, and again after `close`. Several threads may use it."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self.cluster = cluster
+        self.waits = Waits()
+        self.bad_records = BadRecords(partial(self.write, timeout_s=WAIT_SECONDS_MAX))
+        self.registry = KitRegistry(cluster)
+        self.schemas = RecordSchemas(self.registry)
+        self._lock = threading.Lock()
+        self._admin: Admin | None = None
+        self._brokers: ClusterClient | None = None
+
+    @property
+    def admin(self) -> Admin:
+        """An admin client that may do everything."""
+        with self._lock:
+            if self._admin is None:
+                self._admin = Admin(**self._arguments(), request_timeout_ms=_CALL_TIMEOUT_MS)
+            return self._admin
+
+    def close(self) -> None:
+        """Closes the connections."""
+        admin, brokers, self._admin, self._brokers = self._admin, self._brokers, None, None
+        if admin is not None:
+            admin.close()
+        if brokers is not None:
+            loop_thread().run(brokers.close())
+
+    def await_metadata(self) -> None:
+        """Waits until every running broker knows the last change, whichever of them a client asks next."""
+        await_metadata(self.cluster.observer, deadline=monotonic() + WAIT_SECONDS_MAX)
+
+    def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
+        """The requests that brokers have seen; none in a cluster that was not started for tests."""
+        seen = self.cluster.control.requests(api, **filters) if self.cluster.layout.is_testing else []
+        return [each for each in seen if not each.is_for_registry]
+
+    def bounds(self, partition: TopicPartition) -> LogBounds:
+        """:raises KafkaError: the leader does not answer"""
+        request = DigestReplicaRequest(topic=partition.topic, partition=partition.partition)
+        found = self._call_leader(partition, "DigestReplica", request)
+        _check(found, partition)
+        return LogBounds(found.log_start_offset, found.last_stable_offset, found.high_watermark, found.log_end_offset)
+
+    def fetch(self, partition: TopicPartition, offset: int, *, committed: bool) -> tuple[list[Record], int]:
+        """Returns the next records from `offset` on, and the offset at which to go on. With `committed`, those of open
+        and aborted transactions are left out.
+
+        :raises KafkaError: the leader does not answer
+        """
+        wanted = pb.PartitionFetchRequest(
+            topic=partition.topic,
+            partition=partition.partition,
+            current_leader_epoch=NONE_ID,
+            last_fetched_epoch=NONE_ID,
+            fetch_offset=offset,
+            partition_max_bytes=_FETCH_BYTES,
+        )
+        level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
+        request = pb.FetchRequest(max_bytes=_FETCH_BYTES, isolation_level=level, partitions=[wanted])
+        [found] = self._call_leader(partition, "Fetch", request).partitions
+        if found.error_code and offset < (start := self.bounds(partition).log_start_offset):
+            return [], start  # retention was quicker
+        _check(found, partition)
+        end = max((header.next_offset for _, header in batches(found.records)), default=offset)
+        records = _records(partition, found, self.schemas.decode)
+        return [record for record in records if record.offset >= offset], end
+
+    def write(self, topic: str, seeds: Sequence[Seed], *, aborted: bool, timeout_s: float) -> list[RecordMetadata]:
+        """Writes records, and returns when consumers can read them. :raises KafkaError: one was refused"""
+        from ..client.arguments import FOR_ANY_RECORD
+        from ..client.producer import Producer
+
+        # A new producer each time: an old one would remember topics that were deleted in between.
+        name = f"{KIT_CLIENT_PREFIX}-{uuid.uuid4().hex}" if aborted else None
+        timeout_ms, now_ms = max(100, int(timeout_s * 1000)), int(wall_time() * 1000)
+        producer = Producer(
+            **self._arguments(),
+            transactional_id=name,
+            max_block_ms=timeout_ms,
+            delivery_timeout_ms=timeout_ms,
+            request_timeout_ms=min(timeout_ms, _CALL_TIMEOUT_MS),
+            **FOR_ANY_RECORD,
+        )
+        try:
+            if name is not None:
+                producer.init_transactions()
+                producer.begin_transaction()
+            futures = [
+                producer.send(topic, value, key, headers, partition, now_ms if timestamp is None else timestamp)
+                for value, key, headers, partition, timestamp in seeds
+            ]
+            producer.flush()
+            written = [future.get() for future in futures]
+            if name is not None:
+                producer.abort_transaction()
+                wait_for(self.look_for_markers, "the end of the aborted transaction", timeout_s)
+            return written
+        finally:
+            producer.close(timeout=None if aborted else 0)
+
+    def look_for_markers(self) -> NotYet | None:
+        """A commit or abort returns to its producer before the partitions know of it. None: they know of all."""
+        ending = self.admin.list_transactions(("PrepareCommit", "PrepareAbort"))
+        return NotYet(f"transaction {ending[0].transactional_id!r} is in state {ending[0].state}") if ending else None
+
+    def coordinator_port(self, group: str) -> int:
+        """Returns the gRPC port of a group's coordinator. :raises KafkaError: there is none at the moment"""
+
+        async def ask() -> Any:
+            request = pb.FindCoordinatorRequest(group_ids=[group])
+            return await self._connected().call_any("FindCoordinator", request, _CALL_TIMEOUT_MS)
+
+        [found] = loop_thread().run(ask()).coordinators
+        _check(found, f"group {group!r}")
+        return int(found.port)
+
+    def _call_leader(self, partition: TopicPartition, name: str, request: Any) -> Any:
+        async def call() -> Any:
+            brokers = self._connected()
+            await brokers.refresh((partition.topic,))
+            leader = brokers.cache.leader_of(partition)
+            if leader is None:
+                raise LeaderNotAvailableError(f"{partition} has no leader")
+            return await brokers.call_broker(leader.broker_id, name, request, _CALL_TIMEOUT_MS)
+
+        return loop_thread().run(call())
+
+    def _connected(self) -> ClusterClient:
+        if self._brokers is None:
+            self._brokers = ClusterClient(admin_config(self._arguments()))
+        return self._brokers
+
+    def _arguments(self) -> Any:
+        # With a protocol, the client does not read the file of KLAMM_CLIENT_CONFIG, which is for another cluster.
+        settings = self.cluster.client_settings("klamm", ADMIN)
+        return {"security_protocol": "PLAINTEXT", **settings, "client_id": KIT_CLIENT_PREFIX}
+
+
+def _check(result: Any, about: object) -> None:
+    if result.error_code:
+        raise error_for(result.error_code, f"{about}: {result.error_message or error_for(result.error_code)}")
+
+
+def _records(partition: TopicPartition, fetched: pb.PartitionFetchResponse, decode: Decode) -> Iterator[Record]:
+    from ..proto.records.codec import read_batch
+
+    data = fetched.records
+    aborted = AbortedBatches((each.first_offset, each.producer_id) for each in fetched.aborted_transactions)
+    for position, header in batches(data):
+        if aborted.include(data, position, header) or header.is_control:
+            continue
+        for each in read_batch(data[position : position + header.size_bytes]):
+            yield Record(
+                topic=partition.topic,
+                partition=partition.partition,
+                offset=each.offset,
+                key=each.key,
+                value=each.value,
+                header_list=tuple(each.headers),
+                timestamp=each.timestamp,
+                _decode=decode,
+            )

@@ -1,0 +1,204 @@
+"""The kits of one pytest session: starts them when they are needed, resets them after a test, replaces broken ones.
+
+It imports nothing heavy until a cluster is needed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import count
+from typing import TYPE_CHECKING, Final
+
+from ..deploy.machine.registry_extra import check_registry_extra, has_registry_extra
+from .environment import LOGIN_VARIABLE, REGISTRY_PLACEHOLDER, Addresses, variables_for
+from .options import ClusterOptions, TopicOptions
+
+if TYPE_CHECKING:
+    from .kit import Kit
+    from .relay import Relay
+
+_OTHERS_MAX: Final = 2
+"""How many clusters with the options of a mark keep running, beside the default one."""
+_OUTLIVING: Final[list[KitPool]] = []
+
+
+class KitPool:
+    """Tests call it from one thread, and relays from others."""
+
+    def __init__(self, options: ClusterOptions, topics: Sequence[TopicOptions], variables: Mapping[str, str]) -> None:
+        self.options = options
+        """Those of a test without a mark."""
+        self.variables = variables
+        self._topics = topics
+        self._kits: list[tuple[ClusterOptions, Kit]] = []  # the one that was used last is last
+        self._relays: list[Relay] = []
+        self._addresses: Addresses | None = None
+        self._is_dirty = False  # True if something may have used the default cluster since its last reset
+        self._start_error: Exception | None = None
+        self._is_closed = False
+        self._connections = count()
+        self._lock = threading.RLock()
+
+    def promise_addresses(self) -> dict[str, str]:
+        """Gives the default cluster its addresses without starting it. Returns the variables that have them.
+
+        :raises DeployError: a variable is for the schema registry, which is not installed
+        """
+        from .relay import Relay
+
+        if any(REGISTRY_PLACEHOLDER in template for template in self.variables.values()):
+            check_registry_extra()
+        self._relays = [Relay(lambda: self._ports(of_kafka=True)), Relay(lambda: self._ports(of_kafka=False))]
+        self._addresses = Addresses(*(relay.address for relay in self._relays))
+        if has_registry_extra():
+            self._relays.append(Relay(self._registry_ports))
+            self._addresses = self._addresses._replace(registry=f"http://{self._relays[-1].address}")
+        return {**variables_for(self._addresses, self.variables), LOGIN_VARIABLE: ""}
+
+    def close(self) -> None:
+        """Removes the clusters. One whose address was promised is left to its reaper, and ends with this process:
+        clients that were made at import live as long, and would fill the terminal with errors.
+        """
+        while _OUTLIVING:  # of an earlier session in this process
+            _OUTLIVING.pop()._close_all_but(None)
+        # The threads of its relays keep it from the garbage collector while Python ends.
+        outliving = self._running(self.options) if self._relays else None
+        if outliving is not None:
+            _OUTLIVING.append(self)
+        self._close_all_but(outliving)
+
+    def _close_all_but(self, spared: Kit | None) -> None:
+        with self._lock, contextlib.ExitStack() as stack:
+            self._is_closed = True
+            for _, kit in self._kits:
+                if kit is not spared:
+                    stack.callback(self._remove, kit)
+            if spared is None:
+                for relay in self._relays:
+                    stack.callback(relay.close)
+
+    @contextlib.contextmanager
+    def lend(self, options: ClusterOptions) -> Iterator[Kit]:
+        """A kit that is as new, for one test."""
+        if options.isolated:
+            with contextlib.closing(self._start(options)) as kit:
+                yield kit
+            return
+        kit = self._clean(options)
+        try:
+            yield kit
+        finally:
+            self._reset(kit)
+
+    def default(self) -> Kit:
+        """The kit of tests without a mark, as new."""
+        return self._clean(self.options)
+
+    def note_other_use(self) -> None:
+        """Something that does not clean up may use the default cluster, such as a test without the fixture."""
+        self._is_dirty = True
+
+    def adopt_topics(self) -> None:
+        """The topics that a program has created when it was imported are there in every test, and empty.
+
+        So are its schemas.
+        """
+        if (kit := self._running(self.options)) is not None:
+            kit._declare_topics()
+            kit._schemas().keep()
+
+    def keep(self) -> Callable[[], None]:
+        """What the default cluster has now outlives the tests, until the returned function is called."""
+        release = self._shared(self.options)._keep()
+
+        def end() -> None:
+            release()
+            self.note_other_use()
+
+        return end
+
+    def _clean(self, options: ClusterOptions) -> Kit:
+        if options == self.options:
+            is_dirty, self._is_dirty = self._is_dirty, False
+            if is_dirty and (kit := self._running(options)) is not None:
+                self._reset(kit)
+        return self._shared(options)
+
+    def _running(self, options: ClusterOptions) -> Kit | None:
+        with self._lock:
+            return next((kit for each, kit in self._kits if each == options), None)
+
+    def _shared(self, options: ClusterOptions) -> Kit:
+        with self._lock:
+            kit = self._running(options) or self._start(options)
+            self._kits = [*(each for each in self._kits if each[1] is not kit), (options, kit)]
+            for _, unused in [each for each in self._kits if each[0] != self.options][:-_OTHERS_MAX]:
+                self._remove(unused)
+            return kit
+
+    def _start(self, options: ClusterOptions) -> Kit:
+        from .kit import Kit
+
+        kit = Kit(
+            brokers=options.brokers,
+            controllers=options.controllers,
+            settings=options.settings,
+            secure=options.secure,
+            spare=options.isolated,
+        )
+        kit._variables = self.variables
+        kit._addresses = self._addresses if options == self.options else None
+        with contextlib.ExitStack() as on_error:
+            on_error.enter_context(kit)
+            for topic in self._topics:
+                replicas = topic.replicas and min(topic.replicas, options.brokers)
+                kit.topic(topic.name, topic.partitions, replicas=replicas, settings=topic.settings)
+            if self._topics:
+                kit._declare_topics()
+            on_error.pop_all()
+        return kit
+
+    def _reset(self, kit: Kit) -> None:
+        from ..deploy.machine.errors import DeployError
+        from ..proto.errors import KafkaError
+
+        try:
+            kit.reset()
+        except (DeployError, KafkaError, OSError) as error:
+            self._remove(kit)
+            warnings.warn(f"the cluster could not be healed, so the next test gets a new one: {error}", stacklevel=1)
+
+    def _remove(self, kit: Kit) -> None:
+        with self._lock:
+            self._kits = [each for each in self._kits if each[1] is not kit]
+        kit.close()
+
+    def _for_relay(self) -> Kit | None:
+        """The kit of the default cluster, unless it cannot be started."""
+        with self._lock:
+            if (self._is_closed or self._start_error is not None) and self._running(self.options) is None:
+                return None
+            try:
+                return self._shared(self.options)
+            except Exception as error:  # noqa: BLE001  # a client would only say that no broker answers
+                self._start_error = error
+                print(f"klamm: the cluster for tests did not start: {error}", file=sys.stderr)
+                return None
+
+    def _registry_ports(self) -> list[int]:
+        kit = self._for_relay()
+        return [] if kit is None else kit._client.registry.ports()
+
+    def _ports(self, *, of_kafka: bool) -> list[int]:
+        """The ports of the default cluster's running brokers, beginning with another one each time."""
+        if (kit := self._for_relay()) is None:
+            return []
+        cluster = kit.cluster
+        running = filter(cluster.is_running, cluster.layout.brokers)
+        ports = [port for spec in running if (port := spec.kafka_port if of_kafka else spec.port)]
+        first = next(self._connections) % max(1, len(ports))
+        return ports[first:] + ports[:first]

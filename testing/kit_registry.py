@@ -1,0 +1,80 @@
+"""The schema registry of a kit. It starts at its first use, so a test without schemas pays nothing for it.
+
+Programs get the address of a relay, whose first connection starts it.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from typing import TYPE_CHECKING
+
+from ..deploy.machine.errors import DeployError
+from ..deploy.machine.registry_extra import has_registry_extra
+from ..deploy.machine.security_files import ADMIN
+from ..faults.seen_request import KIT_CLIENT_PREFIX
+from .relay import Relay
+
+if TYPE_CHECKING:
+    from ..deploy.local import LocalCluster
+    from ..schemas.registry_client import RegistryClient
+
+
+class KitRegistry:
+    """Tests call it from their threads, and relays from others."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._cluster = cluster
+        self._relay: Relay | None = None
+        self._client: RegistryClient | None = None
+        self.lock = threading.RLock()
+        """Held while the registry starts, when it must not be taken for one that a test has killed."""
+
+    @property
+    def url(self) -> str:
+        """Starts nothing. It is empty if the registry is not installed."""
+        layout = self._cluster.layout
+        if self._relay is None and layout.registries:
+            return self._cluster.registry_url
+        if not has_registry_extra():
+            return ""
+        with self.lock:
+            self._relay = self._relay or Relay(self.ports)
+            return f"{layout.registry_scheme}://{self._relay.address}"
+
+    def start(self) -> None:
+        """Does nothing if it was started before, even if a test has killed it. :raises DeployError: it cannot start"""
+        with self.lock:
+            self._cluster.add_registry()
+
+    def ports(self) -> list[int]:
+        """For a relay."""
+        try:
+            self.start()
+        except DeployError as error:  # a client would only say that its connection was closed
+            print(f"klamm: the schema registry for tests did not start: {error}", file=sys.stderr)
+        return [spec.port for spec in self._cluster.layout.registries]
+
+    def client(self) -> RegistryClient:
+        """One that may do everything, and that no fault hits."""
+        from ..schemas.registry_client import RegistryClient, RegistrySettings
+
+        self.start()
+        if self._client is None:
+            login = self._cluster.client_settings("klamm", ADMIN)
+            settings = RegistrySettings(
+                url=",".join(self._cluster.registry_urls),
+                user=login.get("sasl_plain_username", ""),
+                password=login.get("sasl_plain_password", ""),
+                ca_file=login.get("ssl_cafile"),
+                user_agent=KIT_CLIENT_PREFIX,
+                timeout_s=30,
+            )
+            self._client = RegistryClient(settings)
+        return self._client
+
+    def close(self) -> None:
+        """Ends the relay."""
+        relay, self._relay = self._relay, None
+        if relay is not None:
+            relay.close()

@@ -1,0 +1,88 @@
+"""What pytest's configuration and the mark `klamm` say about the clusters of a session. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from ..deploy.machine.settings import as_texts
+from .environment import KAFKA_PLACEHOLDER, USUAL_VARIABLES
+
+_NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
+_MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "isolated")
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterOptions:
+    """The arguments of a `Kit`. Tests with equal options can share a cluster."""
+
+    brokers: int = 3
+    controllers: int = 1
+    settings: Mapping[str, str] = field(default_factory=dict)
+    secure: bool = False
+    isolated: bool = False
+
+    def __post_init__(self) -> None:
+        for name, count in (("brokers", self.brokers), ("controllers", self.controllers)):
+            if not isinstance(count, int) or count < 1:
+                raise ValueError(f"the number of {name} must be at least 1, not {count!r}")
+
+    def marked(self, arguments: tuple[Any, ...], keywords: Mapping[str, Any]) -> ClusterOptions:
+        """Returns the options with those of a mark. :raises ValueError: the mark has others"""
+        if arguments or not keywords.keys() <= set(_MARK_ARGUMENTS):
+            wrong = [*map(repr, arguments), *(f"{name}=" for name in keywords if name not in _MARK_ARGUMENTS)]
+            raise ValueError(f"the mark klamm takes {', '.join(f'{n}=' for n in _MARK_ARGUMENTS)}, but not {wrong[0]}")
+        return replace(self, **{**keywords, "settings": {**self.settings, **as_texts(keywords.get("settings", {}))}})
+
+
+@dataclass(frozen=True, slots=True)
+class TopicOptions:
+    """A line of `klamm_topics`."""
+
+    name: str
+    partitions: int | None = None
+    replicas: int | None = None
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+def parse_settings(lines: Iterable[str]) -> dict[str, str]:
+    """Reads `klamm_settings`. :raises ValueError: a line is not `name=value`"""
+    return dict(_pair(line, 'klamm_settings = ["num.partitions=3"]') for line in lines)
+
+
+def parse_variables(lines: Iterable[str]) -> dict[str, str]:
+    """Reads `klamm_env`, and returns a template for each variable. :raises ValueError: a line is not valid"""
+    example = f'klamm_env = ["KAFKA_BROKERS", "BROKER_URL=kafka://{KAFKA_PLACEHOLDER}"]'
+    found = dict(_pair(line if "=" in line else f"{line}={KAFKA_PLACEHOLDER}", example, line) for line in lines)
+    # A variable that the kit sets anyway keeps its meaning.
+    return {
+        name: USUAL_VARIABLES.get(name, each) if each == KAFKA_PLACEHOLDER else each for name, each in found.items()
+    }
+
+
+def parse_topics(lines: Iterable[str]) -> list[TopicOptions]:
+    """Reads `klamm_topics`. :raises ValueError: a line is not a name, followed by any `name=value`"""
+    example = 'klamm_topics = ["invoices", "orders partitions=3 cleanup.policy=compact"]'
+    found = []
+    for line in lines:
+        name, *rest = line.split() or [""]
+        settings = dict(_pair(each, example, line) for each in rest)
+        counts = [settings.pop(each, None) for each in ("partitions", "replicas")]
+        if not _NAME.fullmatch(name) or not all(count is None or count.isdecimal() for count in counts):
+            raise _not_valid(line, example)
+        partitions, replicas = (None if count is None else int(count) for count in counts)
+        found.append(TopicOptions(name, partitions, replicas, settings))
+    return found
+
+
+def _pair(text: str, example: str, line: str | None = None) -> tuple[str, str]:
+    name, sign, value = text.partition("=")
+    if not sign or not _NAME.fullmatch(name.strip()):
+        raise _not_valid(text if line is None else line, example)
+    return name.strip(), value.strip()
+
+
+def _not_valid(line: str, example: str) -> ValueError:
+    return ValueError(f"{line!r} is not valid in {example.split()[0]}; write a list such as {example}")

@@ -1,0 +1,362 @@
+"""The pytest fixtures that every project has which installs klamm. docs/testing/index.md describes them.
+
+    def test_invoices(klamm):
+        klamm.topic("orders").seed([{"id": 1}])
+        klamm.group("billing").wait_caught_up()
+
+* `klamm`: a `Kit` whose cluster the tests share. It is healed and cleaned after each test
+* `klamm_isolated`: the same with a new cluster
+* `klamm_session`: the shared kit, for fixtures that live longer than a test
+* `klamm_cluster`, `klamm_clean_cluster`, `klamm_secure_cluster`: a plain `LocalCluster` without the kit
+* `klamm_topic`: the name of a new topic in `klamm_clean_cluster`
+
+Every pytest session imports this module, on Windows too. So it imports what a cluster needs only when one is started.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Generator, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from ..deploy.machine.errors import DeployError
+from . import short_traceback, warning_report
+from .environment import LOGIN_VARIABLE, Addresses, variables_for
+from .kit_pool import KitPool
+from .options import ClusterOptions, parse_settings, parse_topics, parse_variables
+
+if TYPE_CHECKING:
+    from ..deploy.local import LocalCluster
+    from .kit import Kit
+
+pytest_plugins = ("klamm.testing.explorer.pytest_mark",)
+
+KIT = pytest.StashKey["Kit"]()
+"""In the stash of a test that uses `klamm` or `klamm_isolated`."""
+_POOL = pytest.StashKey[KitPool]()
+_CLUSTERS = pytest.StashKey[list["LocalCluster"]]()  # those that a test uses
+_LOG_SIZES = pytest.StashKey[dict[Path, int]]()
+_PLAIN_FIXTURES = ("klamm_secure_cluster", "klamm_cluster")
+_NAME_LENGTH_MAX = 100
+_NO_REQUESTS = (
+    "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
+    'If yours reads another variable, pass that: klamm.run(..., env={"BROKERS": klamm.bootstrap_servers})'
+)
+
+
+# --- configuration -----------------------------------------------------------------------------------------------
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Adds the options, and the keys of the configuration file."""
+    group = parser.getgroup("klamm", "the clusters of Klamm's fixtures")
+    group.addoption("--klamm-brokers", type=int, metavar="N", help="the number of brokers; default: 3")
+    group.addoption(
+        "--klamm-controllers",
+        type=int,
+        metavar="N",
+        help="the number of controllers: 1, 3 or 5; default: 1, and 3 for the fixture klamm_cluster",
+    )
+    parser.addini(
+        "klamm_env",
+        'variables that get the address of the cluster before anything is imported, such as "BROKERS" or'
+        ' "URL=kafka://{bootstrap_servers}"; {grpc_bootstrap_servers} is the address for the SDK, and {registry_url}'
+        " that of the schema registry",
+        "linelist",
+    )
+    parser.addini(
+        "klamm_topics",
+        'topics that each test finds empty, such as "orders partitions=3 cleanup.policy=compact"',
+        "linelist",
+    )
+    parser.addini("klamm_settings", 'settings of the cluster, such as "num.partitions=3"', "linelist")
+    warning_report.add_options(parser, group)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Sets the variables of `klamm_env` before conftest.py is imported, and before pytest-django loads settings."""
+    _pool(early_config)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Registers the mark."""
+    config.addinivalue_line(
+        "markers",
+        "klamm(brokers=3, controllers=1, settings={}, secure=False, isolated=False): choose the cluster of the fixture "
+        "klamm; a secure one needs TLS, a login and rights, and an isolated one is new for this test",
+    )
+    warning_report.configure(config)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """All programs under test are imported now."""
+    _pool(session.config).adopt_topics()
+
+
+def _pool(config: pytest.Config) -> KitPool:
+    if _POOL not in config.stash:
+        try:
+            settings = parse_settings(config.getini("klamm_settings"))
+            options = ClusterOptions(*_size(config, controllers=1), settings)
+            topics, variables = parse_topics(config.getini("klamm_topics")), parse_variables(config.getini("klamm_env"))
+        except (ValueError, TypeError) as error:
+            raise pytest.UsageError(f"klamm: {error}") from None
+        pool = config.stash[_POOL] = KitPool(options, topics, variables)
+        stack = contextlib.ExitStack()
+        config.add_cleanup(stack.close)
+        stack.callback(pool.close)
+        if variables:
+            try:
+                stack.enter_context(_environment(pool.promise_addresses()))
+            except DeployError as error:
+                raise pytest.UsageError(f"klamm: {error}") from None
+    return config.stash[_POOL]
+
+
+def _size(config: pytest.Config, *, controllers: int) -> tuple[int, int]:
+    # `getoption` does not work before conftest.py is imported, and a worker of xdist gets its options only later.
+    given = {**vars(config.known_args_namespace), **{k: v for k, v in vars(config.option).items() if v is not None}}
+    brokers, chosen = given.get("klamm_brokers"), given.get("klamm_controllers")
+    return 3 if brokers is None else brokers, controllers if chosen is None else chosen
+
+
+@contextlib.contextmanager
+def _environment(variables: Mapping[str, str]) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in variables.items():
+            if value or name != LOGIN_VARIABLE:
+                patch.setenv(name, value)
+            else:
+                patch.delenv(name, raising=False)
+        yield
+
+
+# --- the kit -----------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def klamm(_klamm_kit: Kit) -> Kit:
+    """A running cluster, and the calls to seed it, read it, wait for it and break it. See docs/testing/index.md.
+
+    Tests share the cluster. After each, it is healed, and its topics, groups and schemas are deleted. If it
+    cannot be healed, pytest warns, and the next test gets a new one.
+    """
+    return _klamm_kit
+
+
+@pytest.fixture
+def klamm_isolated(_klamm_kit: Kit) -> Kit:
+    """Like `klamm`, with a new cluster for this test. Its fixtures that ask for `klamm` get the same one."""
+    return _klamm_kit
+
+
+@pytest.fixture(scope="session")
+def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
+    """The kit of `klamm`, for a fixture with a wider scope. What that fixture creates stays as long as it lives."""
+    with _clear_errors():
+        kit = _pool(pytestconfig).default()
+    with _environment(kit.environment()):
+        yield kit
+
+
+@pytest.fixture
+def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
+    pool = _pool(request.config)
+    with contextlib.ExitStack() as stack:
+        with _clear_errors():
+            options = replace(pool.options, isolated="klamm_isolated" in request.fixturenames)
+            for mark in reversed(list(request.node.iter_markers("klamm"))):
+                options = options.marked(mark.args, mark.kwargs)
+            kit = request.node.stash[KIT] = stack.enter_context(pool.lend(options))
+        stack.enter_context(_environment(kit.environment()))
+        _watch(request.node, kit.cluster)
+        yield kit
+
+
+@contextlib.contextmanager
+def _clear_errors() -> Iterator[None]:
+    """A mistake in the options is reported without a stack trace."""
+    from ..proto.errors import KafkaError
+
+    try:
+        yield
+    except (ValueError, DeployError, KafkaError) as error:
+        raise pytest.fail.Exception(f"klamm: {error}", pytrace=False) from None
+
+
+@pytest.hookimpl(hookwrapper=True)  # not the newer `wrapper`, which pytest 7 does not have
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
+    """What a fixture creates with `klamm_session` is kept until the fixture ends."""
+    if fixturedef.scope == "function" or "klamm_session" not in fixturedef.argnames:
+        yield
+        return
+    pool = _pool(request.config)
+    pool.default()
+    yield
+    request.addfinalizer(pool.keep())
+
+
+# --- the start and the end of a test -----------------------------------------------------------------------------
+
+
+@pytest.fixture(autouse=True)
+def _klamm_test(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Points the environment at the test's cluster before the test's other fixtures run."""
+    plain = [request.getfixturevalue(name) for name in _PLAIN_FIXTURES if name in request.fixturenames]
+    with contextlib.ExitStack() as stack:
+        for cluster in plain:
+            from ..deploy.local import LocalCluster
+
+            if isinstance(cluster, LocalCluster):  # a project may define these fixtures itself
+                addresses = Addresses(
+                    cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, *cluster.registry_urls[:1]
+                )
+                stack.enter_context(_environment(variables_for(addresses, _pool(request.config).variables)))
+                _watch(request.node, cluster)
+        if "_klamm_kit" in request.fixturenames:
+            request.getfixturevalue("_klamm_kit")
+        yield
+    if KIT not in request.node.stash:
+        _pool(request.config).note_other_use()
+
+
+def _watch(item: pytest.Item, cluster: LocalCluster) -> None:
+    from ..deploy.machine.node_warnings import log_sizes
+
+    item.stash.setdefault(_CLUSTERS, []).append(cluster)
+    item.stash.setdefault(_LOG_SIZES, {}).update(log_sizes(cluster.layout.members))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Ends the test's faults before its fixtures end, so that their clients can close."""
+    kit = item.stash.get(KIT, None)
+    for cluster in item.stash.get(_CLUSTERS, ()):
+        item.addfinalizer(partial(_end_faults, kit) if kit and cluster is kit.cluster else partial(_heal, cluster))
+
+
+def _end_faults(kit: Kit) -> None:
+    with contextlib.suppress(DeployError):  # the pool meets it again, and replaces the cluster
+        kit._end_faults()
+
+
+def _heal(cluster: LocalCluster) -> None:
+    from .healing import await_health, revive_nodes
+    from .waiting import WAIT_SECONDS_MAX
+
+    with _clear_errors():
+        if not cluster.is_closed and revive_nodes(cluster):
+            await_health(cluster, WAIT_SECONDS_MAX)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+    """Fails a test for what the kit has found, and adds what the cluster knows to the report of a failed one."""
+    if call.excinfo is not None and KIT in item.stash:
+        short_traceback.shorten(call.excinfo)
+    outcome = yield
+    report: pytest.TestReport = outcome.get_result()
+    if _CLUSTERS not in item.stash:
+        return
+    kit = item.stash.get(KIT, None)
+    if kit is not None and report.when == "call":
+        warned = warning_report.check(item, kit, report)
+        if not report.passed:
+            report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
+        elif reasons := [*_reasons_to_fail(item, kit), *warned]:
+            report.outcome, report.longrepr = "failed", "\n".join(reasons)
+    if report.failed and report.when != "teardown":
+        # The error about a crashed program already ends with its output.
+        error = call.excinfo.exconly() if call.excinfo else report.longreprtext
+        sections = _sections(item, kit)
+        report.sections += [(title, text) for title, text in sections if text and not error.endswith(f"\n{text}")]
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Shows the warnings about clients of all tests."""
+    if lines := list(warning_report.summary(each for kind in terminalreporter.stats.values() for each in kind)):
+        terminalreporter.section("Klamm's warnings about clients", yellow=True)
+        for line in lines:
+            terminalreporter.line(line)
+
+
+def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
+    """Why a test fails although its own assertions hold."""
+    reasons: list[str] = []
+    reasons += kit._programs.problems()
+    reasons += kit._faults.problems()
+    return reasons
+
+
+def _sections(item: pytest.Item, kit: Kit | None) -> Iterator[tuple[str, str]]:
+    """The titles and texts for the report of a failed test. Empty ones are left out."""
+    from ..deploy.machine.node_warnings import warnings_since
+
+    nodes = [node for cluster in item.stash[_CLUSTERS] for node in cluster.layout.members]
+    yield "Warnings of Klamm's nodes", "\n".join(warnings_since(nodes, item.stash[_LOG_SIZES]))
+    if kit is not None:
+        yield from kit._programs.outputs()
+        yield "Requests that Klamm has seen", _timeline(kit)
+
+
+def _timeline(kit: Kit) -> str:
+    try:
+        return kit.timeline() or (_NO_REQUESTS if kit._programs.all else "")
+    except DeployError as error:  # the test's own failure matters more
+        return f"They cannot be shown: {error}"
+
+
+# --- plain clusters ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="session")
+def klamm_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
+    """A running LocalCluster that all tests of the session share. Nodes that a test breaks are brought back."""
+    from ..deploy.local import LocalCluster
+
+    with LocalCluster(*_size(pytestconfig, controllers=3), spare=False) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def klamm_secure_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
+    """Like `klamm_cluster`, but clients need TLS and a login, and may do only what they are allowed to.
+
+    `client_settings` returns what a client needs, and `allow` gives its user a right until the session ends.
+    """
+    from ..deploy.local import LocalCluster
+
+    with LocalCluster(*_size(pytestconfig, controllers=3), secure=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def klamm_clean_cluster(klamm_cluster: LocalCluster) -> Iterator[LocalCluster]:
+    """The cluster of `klamm_cluster`. After the test, the topics, groups and settings are as they were before.
+
+    A test should close its clients: one that goes on using a deleted topic creates it again.
+    """
+    from .cleaning import Baseline, clean, snapshot
+    from .kit_client import KitClient
+    from .waiting import wait_for
+
+    with contextlib.closing(KitClient(klamm_cluster)) as client:
+        before = wait_for(lambda: snapshot(client, Baseline([])), "a description of the cluster")
+        yield klamm_cluster
+        clean(client, Baseline([before]))
+
+
+@pytest.fixture
+def klamm_topic(klamm_clean_cluster: LocalCluster, request: pytest.FixtureRequest) -> str:
+    """The name of a topic that no other test uses, with the test's name in it. Its first use creates the topic."""
+    import uuid
+
+    name = re.sub(r"[^a-zA-Z0-9._-]+", "-", request.node.name)[:_NAME_LENGTH_MAX].strip("-")
+    return f"{name}-{uuid.uuid4().hex[:8]}"

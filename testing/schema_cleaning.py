@@ -1,0 +1,146 @@
+"""Removes the subjects, settings and modes that a test has left in the schema registry.
+
+Serializers remember ids, and may outlive a test. So ids never begin again, and a schema keeps its id: see
+`retired_schemas.py`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from ..deploy.machine.errors import ClusterStateError
+from ..proto.identifiers import TopicPartition
+from ..schemas.registry_client import RegistryError, RegistryUnavailableError, path_of
+from ..schemas.resolver import context_of
+from .kit_client import SCHEMAS_TOPIC, KitClient
+from .retired_schemas import RETIRED, RetiredSchemas, Version
+from .waiting import NotYet, wait_for
+
+_LOG: Final = TopicPartition(SCHEMAS_TOPIC, 0)
+_STILL_REFERENCED: Final = 42206
+
+T = TypeVar("T")
+Setting = tuple[str, ...]
+"""The parts of its path, such as ("mode",) or ("config", "orders-value")."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Kept:
+    versions: set[Version] = field(default_factory=set)
+    settings: Mapping[Setting, Mapping[str, Any]] = field(default_factory=dict)
+
+
+class SchemaCleaner:
+    """One for each kit. It starts no registry. Its methods raise DeployError if the registry refuses, or stays away."""
+
+    def __init__(self, client: KitClient) -> None:
+        self._client = client
+        self._kept = [_Kept()]  # the last one counts
+        self._settings: set[Setting] = set()  # those that were set. The API cannot list them, but the log shows them
+        self._position = 0
+        self._last_cleaned: tuple[int, _Kept] | None = None
+        self._retired = RetiredSchemas()
+
+    def keep(self) -> Callable[[], None]:
+        """`clean` leaves alone what the registry has now, until the returned function is called."""
+        kept = self._repeat(self._snapshot, "a description of the schema registry") or _Kept()
+        self._kept.append(kept)
+        return lambda: self._kept.remove(kept)
+
+    def clean(self) -> None:
+        """Removes all that is not kept."""
+        self._repeat(self._clean, "the schema registry to be cleaned")
+
+    def _repeat(self, work: Callable[[], T], what: str) -> T | None:
+        def look() -> T | NotYet:
+            try:
+                return work()
+            except RegistryUnavailableError as error:
+                return NotYet(str(error))
+            except RegistryError as error:
+                raise ClusterStateError(f"while waiting for {what}: {error}") from error
+
+        return wait_for(look, what) if self._client.cluster.layout.registries else None
+
+    def _snapshot(self) -> _Kept:
+        self._read_log()
+        found = {each: self._client.registry.client().find(path_of(*each)) for each in self._settings}
+        return _Kept(self._versions(), {each: value for each, value in found.items() if value})
+
+    def _clean(self) -> None:
+        kept = self._kept[-1]
+        self._read_log()
+        if self._last_cleaned == (self._position, kept):
+            return
+        for setting in sorted(self._settings, key=lambda each: each[0] != "mode"):  # a mode can forbid the rest
+            self._delete(*setting)
+        versions = self._versions()
+        for level in self._kept:  # a test can replace or delete a version, and the next one can take its number
+            level.versions.intersection_update(versions)
+        self._remove(versions - kept.versions)
+        for setting, value in sorted(kept.settings.items()):  # modes come last
+            body = {"compatibility" if key == "compatibilityLevel" else key: each for key, each in value.items()}
+            self._client.registry.client().request("PUT", path_of(*setting), body, force=True)
+        self._settings = set(kept.settings)
+        self._read_log()
+        self._last_cleaned = self._position, kept
+
+    def _read_log(self) -> None:
+        self._client.registry.start()  # waits, if another thread is starting it
+        bounds = self._client.bounds(_LOG)
+        while self._position < bounds.high_watermark:
+            records, self._position = self._client.fetch(_LOG, self._position, committed=False)
+            for record in records:
+                if record.value and (setting := _setting_of(record.key)):
+                    self._settings.add(setting)
+
+    def _versions(self) -> set[Version]:
+        registry = self._client.registry.client()
+        return {
+            (subject, version)
+            for subject in registry.get("/subjects", deleted=True)
+            if subject != context_of(subject) + RETIRED
+            for version in registry.get(path_of("subjects", subject, "versions"), deleted=True)
+        }
+
+    def _remove(self, doomed: set[Version]) -> None:
+        registry = self._client.registry.client()
+        self._retired.prepare(registry, doomed)
+        self._delete_versions(doomed, permanent=False)
+        self._delete_versions(doomed, permanent=True)
+        self._retired.finish(registry)
+        for subject in registry.get("/subjects"):
+            if subject == context_of(subject) + RETIRED:
+                self._delete("subjects", subject)  # with its level and its mode
+
+    def _delete_versions(self, versions: Collection[Version], *, permanent: bool) -> None:
+        """A version can go only after those that refer to it."""
+        while versions:
+            referenced = []
+            for subject, version in versions:
+                try:
+                    self._delete("subjects", subject, "versions", version, permanent=permanent)
+                except RegistryError as error:
+                    referenced.append((subject, version))
+                    if error.code != _STILL_REFERENCED or len(referenced) == len(versions):
+                        raise
+            versions = referenced
+
+    def _delete(self, *path: object, permanent: bool = False) -> None:
+        try:
+            self._client.registry.client().request("DELETE", path_of(*path), permanent=permanent)
+        except RegistryError as error:
+            if error.status != 404:  # it is gone already
+                raise
+
+
+def _setting_of(key: bytes | None) -> Setting | None:
+    try:
+        fields = json.loads(key or b"")
+        kind, subject = fields["keytype"].lower(), fields.get("subject")
+    except (ValueError, KeyError, TypeError, AttributeError):  # a test has written it
+        return None
+    return (kind, *filter(None, [subject])) if kind in ("config", "mode") else None

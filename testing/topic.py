@@ -1,0 +1,298 @@
+"""A topic of a test: seeds records, reads them to the end, and waits for them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Mapping
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any, Literal, Self
+
+from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
+from ..deploy.machine.settings import as_texts
+from ..proto.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
+from ..proto.identifiers import TopicPartition
+from ..schemas.wire_format import subject_of
+from .bad_record import HEADER as BAD_RECORD_HEADER
+from .kit_client import CHANGE_TIMEOUT_MS, KitClient
+from .leaders import move_leader
+from .record import Headers, Record, Timestamp, seeds
+from .record_schemas import SchemaSource
+from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, in_thread, wait_for
+
+if TYPE_CHECKING:
+    from ..client.structs import TopicInfo
+
+IsolationLevel = Literal["read_committed", "read_uncommitted"]
+
+
+class Topic:
+    """A topic of the cluster. `klamm.topic(name)` returns it."""
+
+    def __init__(self, client: KitClient, name: str) -> None:
+        self._client = client
+        self.name = name
+
+    def __repr__(self) -> str:
+        return f"<Topic {self.name}>"
+
+    def seed(
+        self,
+        values: Iterable[Any],
+        *,
+        key: Callable[[Any], Any] | bytes | str | int | Mapping[str, Any] | None = None,
+        headers: Callable[[Any], Headers | None] | Headers | None = None,
+        timestamp: Callable[[Any], Timestamp] | Timestamp | None = None,
+        partition: Callable[[Any], int] | int | None = None,
+        aborted: bool = False,
+        schema: SchemaSource | None = None,
+        key_schema: SchemaSource | None = None,
+        schema_type: str | None = None,
+        message: str = "",
+        timeout_s: float = WAIT_SECONDS_MAX,
+    ) -> list[Record]:
+        """Writes a record for each value, and returns them in that order once consumers can read them.
+
+        Bytes are written as they are, text as UTF-8, None as a tombstone, and everything else as JSON. So are keys and
+        the values of headers. `key`, `headers`, `timestamp` (a datetime, or ms since 1970) and `partition` hold for all
+        records, or are functions that get the value. A key goes to the partition that Java's client would choose.
+        Records without one go to the partitions in turn. With `aborted`, they are written in an aborted transaction.
+
+        With `schema`, values are encoded as a serializer would, except bytes and None. It is a dict, a text or the Path
+        of a file, and is registered as TOPIC-value; "latest" takes the one that is registered. `key_schema` does the
+        same for keys. `schema_type` is "AVRO", "PROTOBUF" or "JSON"; by default, the schema shows it. `message` names
+        the Protobuf message of the values, if it is not the first.
+
+        :raises KafkaError: the cluster has refused a record
+        :raises ValueError: the registry has refused a schema, or a record does not fit it
+        """
+        from ..proto.records.key_hash import partition_for_key
+
+        __tracebackhide__ = True
+        encoder = self._client.schemas.encoder
+        wanted = seeds(
+            values,
+            key=key,
+            headers=headers,
+            partition=partition,
+            timestamp=timestamp,
+            encode=None if schema is None else encoder(subject_of(self.name, "value"), schema, schema_type, message),
+            encode_key=None if key_schema is None else encoder(subject_of(self.name, "key"), key_schema, schema_type),
+        )
+        count = len(self._partitions(timeout_s))
+        for index, seed in enumerate(wanted):
+            chosen = index % count if seed.key is None else partition_for_key(seed.key, count)
+            wanted[index] = seed._replace(partition=chosen if seed.partition is None else seed.partition)
+            self._check_partition(wanted[index].partition, count)
+        bad = self._client.bad_records.ahead_of(self.name, wanted[0]) if wanted and not aborted else []
+        written = self._client.write(self.name, bad + wanted, aborted=aborted, timeout_s=timeout_s) if wanted else []
+        return [
+            Record(
+                topic=self.name,
+                partition=place.partition,
+                offset=place.offset,
+                key=seed.key,
+                value=seed.value,
+                header_list=tuple(seed.headers),
+                timestamp=place.timestamp,
+                _decode=self._client.schemas.decode,
+            )
+            for seed, place in zip(wanted, written[len(bad) :], strict=True)
+        ]
+
+    def records(
+        self, *, isolation_level: IsolationLevel = "read_committed", timeout_s: float = WAIT_SECONDS_MAX
+    ) -> list[Record]:
+        """Returns the records that the topic has now, by partition and offset. It does not wait for further ones.
+
+        Records of aborted transactions are left out, and an open one hides all from its first record on, unless
+        `isolation_level` is "read_uncommitted".
+        """
+        __tracebackhide__ = True
+        reader = TopicReader(self._client, self.name, isolation_level)
+        return wait_for(reader.read, f"the end of topic {self.name!r}", timeout_s)
+
+    def wait_for(
+        self,
+        count: int = 1,
+        *,
+        where: Callable[[Record], object] | None = None,
+        isolation_level: IsolationLevel = "read_committed",
+        timeout_s: float = WAIT_SECONDS_MAX,
+    ) -> list[Record]:
+        """Waits until the topic has at least `count` records for which `where` is true, and returns all of those.
+
+        :raises WaitTimeoutError: says how many there were, and shows the last ones
+        """
+        __tracebackhide__ = True
+        reader = TopicReader(self._client, self.name, isolation_level)
+
+        def look() -> list[Record] | NotYet:
+            records = reader.read()
+            if isinstance(records, NotYet):
+                return records
+            matching = records if where is None else [record for record in records if where(record)]
+            if len(matching) >= count:
+                return matching
+            seen = f"{len(records)} in the topic" + ("" if where is None else f", {len(matching)} of them matching")
+            last = sorted(records, key=lambda record: record.timestamp)[-3:]
+            return NotYet("; ".join((seen, *reader.remarks(), *([f"the last: {last}"] if last else []))))
+
+        what = f"{count} {'' if where is None else 'matching '}record{'' if count == 1 else 's'}"
+        return self._client.waits.wait_for(look, f"{what} in topic {self.name!r}", timeout_s)
+
+    def leader(self, partition: int = 0, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
+        """Returns the broker that leads the partition. If that one is down, it waits for the next."""
+        __tracebackhide__ = True
+        self._check_partition(partition, len(self._partitions(timeout_s)))
+        cluster = self._client.cluster
+
+        def look() -> int | NotYet:
+            leader = cluster.leader_of(self.name, partition)
+            if leader is not None and cluster.is_running(leader):
+                return leader
+            return NotYet("it has none" if leader is None else f"its leader, broker {leader}, does not run")
+
+        return wait_for(look, f"a leader of {self.name}-{partition}", timeout_s)
+
+    def move_leader(self, partition: int = 0, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
+        """Lets another broker lead the partition, as in a rolling restart, and returns its id.
+
+        :raises ValueError: the partition has no other replica, or none on broker `to`
+        """
+        __tracebackhide__ = True
+        self._check_partition(partition, len(self._partitions(timeout_s)))
+        return move_leader(self._client, TopicPartition(self.name, partition), to, timeout_s)
+
+    def _partitions(self, timeout_s: float) -> list[TopicPartition]:
+        """A topic that was deleted since, as by `Kit.reset`, is created again."""
+        found = wait_for(lambda: described(self._client, self.name), "a broker", timeout_s)
+        found = found or ensure_topic(self._client, self.name)
+        return [TopicPartition(self.name, each.partition) for each in found.partitions]
+
+    def _check_partition(self, partition: object, count: int) -> None:
+        if partition not in range(count):
+            raise ValueError(
+                f"topic {self.name!r} has no partition {partition!r}, only 0 to {count - 1}; for more, write "
+                f"klamm.topic({self.name!r}, partitions=...)"
+            )
+
+
+class AsyncTopic(Twin[Topic]):
+    """`Topic` for async code. The topic is created when this object, or one of its methods, is first awaited."""
+
+    def __init__(self, name: str, create: Callable[[], Topic]) -> None:
+        super().__init__(cache(create))
+        self.name = name
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        yield from in_thread(self._blocking).__await__()
+        return self
+
+    seed = awaitable(Topic.seed)
+    records = awaitable(Topic.records)
+    wait_for = awaitable(Topic.wait_for)
+    leader = awaitable(Topic.leader)
+    move_leader = awaitable(Topic.move_leader)
+
+
+class TopicReader:
+    """Reads a topic to its end, again and again, and fetches each record once."""
+
+    def __init__(self, client: KitClient, name: str, isolation_level: IsolationLevel) -> None:
+        if isolation_level not in ("read_committed", "read_uncommitted"):
+            raise ValueError(f'isolation_level must be "read_committed" or "read_uncommitted", not {isolation_level!r}')
+        self._client = client
+        self._name = name
+        self._committed = isolation_level == "read_committed"
+        self._records: dict[TopicPartition, list[Record]] = {}
+        self._positions: dict[TopicPartition, int] = {}
+        self._ends: dict[TopicPartition, int] = {}  # of the present read, so that a busy producer cannot prolong it
+        self._open: dict[TopicPartition, int] = {}  # where open transactions begin
+
+    def read(self) -> list[Record] | NotYet:
+        """All records that were acknowledged when the first of the calls that were needed for this result began."""
+        topic = described(self._client, self._name)
+        partitions = [TopicPartition(self._name, each.partition) for each in topic.partitions] if topic else []
+        for partition in partitions:
+            if (behind := self._read(partition)) is not None:
+                return behind
+        self._ends.clear()
+        return [record for partition in partitions for record in self._records[partition]]
+
+    def remarks(self) -> list[str]:
+        """What hides records."""
+        return [f"an open transaction hides {name} from offset {offset} on" for name, offset in self._open.items()]
+
+    def _read(self, partition: TopicPartition) -> NotYet | None:
+        bounds = self._client.bounds(partition)
+        end = min(self._ends.setdefault(partition, bounds.log_end_offset), bounds.log_end_offset)
+        if bounds.high_watermark < end:  # acks=1 was answered before the followers had the record
+            return NotYet(f"{partition}: the replicas have {bounds.high_watermark} of {end} records")
+        self._open.pop(partition, None)
+        if self._committed and bounds.last_stable_offset < end:
+            if (ending := self._client.look_for_markers()) is not None:
+                return ending
+            if (stable := self._client.bounds(partition).last_stable_offset) < end:
+                end = self._open[partition] = stable
+        records = self._records.setdefault(partition, [])
+        while (position := max(self._positions.get(partition, 0), bounds.log_start_offset)) < end:
+            found, self._positions[partition] = self._client.fetch(partition, position, committed=self._committed)
+            records += [record for record in found if BAD_RECORD_HEADER not in record.headers]
+            if self._positions[partition] <= position:
+                return NotYet(f"{partition}: the leader returns nothing at offset {position} of {end}")
+        return None
+
+
+def described(client: KitClient, name: str) -> TopicInfo | None:
+    """Returns a topic, or None if there is none of this name."""
+    try:
+        return client.admin.describe_topics([name])[0]
+    except UnknownTopicOrPartitionError:
+        return None
+
+
+def ensure_topic(
+    client: KitClient,
+    name: str,
+    partitions: int | None = None,
+    replicas: int | None = None,
+    settings: Mapping[str, object] | None = None,
+) -> TopicInfo:
+    """Creates a topic, or makes the one that exists as it is asked for. The arguments are those of `Kit.topic`."""
+    for argument, number in (("partitions", partitions), ("replicas", replicas)):
+        if number is not None and (not isinstance(number, int) or number < 1):
+            raise ValueError(f"{argument} must be a whole number of at least 1, not {number!r}")
+    configs = as_texts(settings or {})
+    found = wait_for(partial(described, client, name), "a broker")
+    if found is not None and partitions in (None, len(found.partitions)) and replicas is None and not configs:
+        return found
+    if found is not None or not _create(client, NewTopic(name, partitions or -1, replicas or -1, {}, configs)):
+        _alter(client, _known(client, name), partitions, replicas, configs)
+    client.await_metadata()
+    return _known(client, name)
+
+
+def _create(client: KitClient, topic: NewTopic) -> bool:
+    try:
+        client.admin.create_topics([topic], CHANGE_TIMEOUT_MS)
+    except TopicAlreadyExistsError:  # the program under test was quicker
+        return False
+    return True
+
+
+def _known(client: KitClient, name: str) -> TopicInfo:
+    return wait_for(lambda: described(client, name) or NotYet("no broker knows it"), f"topic {name!r}")
+
+
+def _alter(
+    client: KitClient, topic: TopicInfo, partitions: int | None, replicas: int | None, configs: Mapping[str, str]
+) -> None:
+    has_partitions, has_replicas = len(topic.partitions), len(topic.partitions[0].replicas)
+    if (partitions or has_partitions) < has_partitions or replicas not in (None, has_replicas):
+        raise ValueError(
+            f"topic {topic.name!r} exists with partitions={has_partitions} and replicas={has_replicas}; partitions can "
+            "only be added, so ask for the topic before anything else uses it"
+        )
+    if partitions is not None and partitions > has_partitions:
+        client.admin.create_partitions({topic.name: partitions}, CHANGE_TIMEOUT_MS)
+    if configs:
+        client.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, configs)], CHANGE_TIMEOUT_MS)

@@ -1,0 +1,155 @@
+"""How the kit waits: `wait_for` repeats a look at the cluster, and `awaitable` makes the async twin of a method.
+
+Everything that waits is written once, as blocking code. Its twin runs that code in a thread of its own, so it never
+blocks the event loop and needs none of the loop's timers, which freezegun stops.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import math
+import threading
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from functools import partial, wraps
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+
+from ..deploy.machine.polling import CANCELLED, WaitCancelled, monotonic, pause, pause_after
+from ..deploy.machine.waiting import (
+    WAIT_SECONDS_MAX,
+    Condition,
+    async_wait_until,
+    blocked_loop_hint,
+    timed_out,
+    wait_until,
+)
+from ..proto.errors import KafkaError, KafkaTimeoutError
+
+__all__ = ["WAIT_SECONDS_MAX", "NotYet", "Twin", "Waits", "awaitable", "in_thread", "monotonic", "wait_for"]
+
+T = TypeVar("T")
+Blocking = TypeVar("Blocking")
+Arguments = ParamSpec("Arguments")
+
+
+@dataclass(frozen=True, slots=True)
+class NotYet:
+    """The result of a look that must be repeated."""
+
+    seen: str
+    """What was there instead, for the message of a time-out."""
+
+
+def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
+    """Calls `look` until it returns something else than `NotYet`, and returns that. An error that a retry may mend
+    counts as `NotYet`. `what` completes "waiting for: ".
+
+    :raises WaitTimeoutError: with what was seen last
+    """
+    __tracebackhide__ = True
+    deadline = monotonic() + timeout_s
+    while True:
+        began = monotonic()
+        try:
+            result = look()
+        except KafkaError as error:
+            if not error.retriable and not isinstance(error, KafkaTimeoutError):
+                raise
+            result = NotYet(str(error))
+        if not isinstance(result, NotYet):
+            return result
+        now = monotonic()
+        if now >= deadline:
+            raise timed_out(timeout_s, what, result.seen + blocked_loop_hint())
+        pause(pause_after(now - began))
+
+
+class Waits:
+    """The waits of one kit for the program under test. Waits for the cluster itself use `wait_for` directly."""
+
+    def __init__(self) -> None:
+        self.checks: list[Callable[[], None]] = []
+        """They are called before each look, and raise if there is no point in waiting."""
+        self.timeout_s_max = math.inf
+
+    def wait_for(self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
+        """See the function `wait_for`."""
+        __tracebackhide__ = True
+        return wait_for(self._checked(look), what, min(timeout_s, self.timeout_s_max))
+
+    def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
+        """See `Kit.wait_until`."""
+        __tracebackhide__ = True
+        return wait_until(condition, timeout_s=min(timeout_s, self.timeout_s_max), what=what, check=self._check)
+
+    async def async_wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
+        """See `AsyncKit.wait_until`."""
+        __tracebackhide__ = True
+        timeout_s = min(timeout_s, self.timeout_s_max)
+        return await async_wait_until(condition, timeout_s=timeout_s, what=what, check=self._check)
+
+    def _checked(self, look: Callable[[], T]) -> Callable[[], T]:
+        def checked() -> T:
+            __tracebackhide__ = True
+            self._check()
+            return look()
+
+        return checked
+
+    def _check(self) -> None:
+        __tracebackhide__ = True
+        for check in tuple(self.checks):
+            check()
+
+
+async def in_thread(work: Callable[[], T]) -> T:
+    """Returns the result of blocking `work`. If the task is cancelled, the work ends at its next pause.
+
+    `asyncio.to_thread` would go on, and keep the loop from closing until the time-out.
+    """
+    import asyncio
+
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[T] = loop.create_future()
+    cancelled = threading.Event()
+
+    def run() -> None:
+        CANCELLED.set(cancelled)
+        try:
+            report = partial(future.set_result, work())
+        except WaitCancelled:
+            return
+        except StopIteration as error:  # which a future refuses
+            report = partial(future.set_exception, RuntimeError(f"a function raised {error!r}"))
+        except BaseException as error:  # noqa: BLE001  # the task raises it
+            report = partial(future.set_exception, error)
+        with contextlib.suppress(RuntimeError):  # the loop was closed
+            loop.call_soon_threadsafe(lambda: future.done() or report())
+
+    threading.Thread(target=contextvars.copy_context().run, args=(run,), name="klamm-testing-wait", daemon=True).start()
+    try:
+        return await future
+    finally:
+        cancelled.set()
+
+
+class Twin(Generic[Blocking]):
+    """The base of a class whose methods are made by `awaitable`."""
+
+    def __init__(self, blocking: Callable[[], Blocking]) -> None:
+        """`blocking` returns the object whose methods are called. It may block, too."""
+        self._blocking = blocking
+
+
+def awaitable(
+    method: Callable[Concatenate[Blocking, Arguments], T],
+) -> Callable[Concatenate[Twin[Blocking], Arguments], Coroutine[Any, Any, T]]:
+    """Returns the same method for a `Twin`, with its signature and documentation."""
+
+    @wraps(method)
+    async def call(twin: Twin[Blocking], /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> T:
+        __tracebackhide__ = True
+        return await in_thread(lambda: method(twin._blocking(), *args, **kwargs))
+
+    return call

@@ -1,0 +1,91 @@
+"""Warnings about clients in a session of pytest: which of them count, and the summary at the end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+import pytest
+
+from ..proto.client_warnings.libraries import without_serial_number
+
+if TYPE_CHECKING:
+    from .kit import Kit
+
+MODES: Final = ("report", "error", "ignore")
+MARK: Final = "klamm_allow_warnings"
+_ATTRIBUTE: Final = "klamm_warnings"
+"""Of a report. pytest-xdist passes on further attributes if they are plain values."""
+_TESTS_SHOWN_MAX: Final = 3
+
+
+def add_options(parser: pytest.Parser, group: pytest.OptionGroup) -> None:
+    what = "what warnings about clients do: report (the default), error (they fail the test), or ignore"
+    group.addoption("--klamm-warnings", choices=MODES, help=what)
+    parser.addini("klamm_warnings", what, default=MODES[0])
+    parser.addini(MARK, 'kinds of warnings about clients that are left out, such as "weak_acks"', "args")
+
+
+def configure(config: pytest.Config) -> None:
+    """:raises pytest.UsageError: an option is not valid"""
+    config.addinivalue_line("markers", f"{MARK}(*kinds): leave out these warnings about clients; without any, all")
+    if _mode(config) not in MODES:
+        raise pytest.UsageError(f"klamm: klamm_warnings is {_mode(config)!r}, but must be one of: {', '.join(MODES)}")
+    if config.getini(MARK):
+        try:
+            _kinds(config.getini(MARK))
+        except ValueError as error:
+            raise pytest.UsageError(f"klamm: {MARK}: {error}") from None
+
+
+def _mode(config: pytest.Config) -> str:
+    return str(config.getoption("klamm_warnings") or config.getini("klamm_warnings"))
+
+
+def _kinds(names: Iterable[Any]) -> frozenset[str]:
+    from ..proto.client_warnings.catalog import kinds_named
+
+    return kinds_named(map(str, names))
+
+
+def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
+    """Adds the warnings of a test to its report. Returns why the test must fail, if it must."""
+    from ..deploy.machine.errors import DeployError
+
+    marks = list(item.iter_markers(MARK))
+    try:
+        allowed = _kinds([*item.config.getini(MARK), *(name for mark in marks for name in mark.args)])
+    except ValueError as error:
+        return [f"klamm: the mark {MARK}: {error}"]
+    if _mode(item.config) == "ignore" or report.skipped or any(not mark.args for mark in marks):
+        return []
+    try:
+        warnings = [each for each in kit.warnings() if each.kind not in allowed]
+    except DeployError:
+        return []  # the test has left a cluster that cannot be asked
+    setattr(report, _ATTRIBUTE, [[each.kind, each.client, each.message, each.remedy] for each in warnings])
+    if not warnings or _mode(item.config) != "error":
+        return []
+    kinds = ", ".join(f'"{kind}"' for kind in dict.fromkeys(each.kind for each in warnings))
+    return [*map(str, warnings), f"If that is intended, mark the test with @pytest.mark.{MARK}({kinds})"]
+
+
+def text_of(report: pytest.TestReport) -> str:
+    """For the report of a test that has failed for another reason, which a warning may explain."""
+    return "\n".join(f"{kind}: {message} {remedy}" for kind, _, message, remedy in getattr(report, _ATTRIBUTE, ()))
+
+
+def summary(reports: Iterable[object]) -> Iterator[str]:
+    """Lines that show each kind of warning once for each client, with its tests."""
+    found: dict[tuple[str, str], tuple[str, str, dict[str, None]]] = {}
+    for report in reports:
+        for kind, client, message, remedy in getattr(report, _ATTRIBUTE, ()):
+            tests = found.setdefault((kind, without_serial_number(client)), (message, remedy, {}))[2]
+            tests[getattr(report, "nodeid", "")] = None
+    for (kind, _), (message, remedy, tests) in found.items():
+        yield from list(tests)[:_TESTS_SHOWN_MAX]
+        if len(tests) > _TESTS_SHOWN_MAX:
+            yield f"and {len(tests) - _TESTS_SHOWN_MAX} more"
+        yield from (f"  {kind}: {message}", f"  {remedy}", "")
+    if found:
+        yield f"To leave out a kind, name it in the mark or in the option {MARK}."

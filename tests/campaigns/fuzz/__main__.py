@@ -1,0 +1,36 @@
+"""`python -m campaigns.fuzz`: sends damaged requests to a broker's Kafka listener, before and after the login.
+
+    python -m campaigns.fuzz --frames 10000000 [--seed 7] [--who unauthenticated user admin]    exit code 1 if there was
+    a fault
+
+The same seed sends the same requests. For each fault, the shortest request that causes it is printed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from time import perf_counter
+
+from campaigns.fuzz.campaign import campaign
+from campaigns.fuzz.plan import Who
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m campaigns.fuzz", description="Attacks a broker with damaged requests."
+    )
+    parser.add_argument("--frames", type=int, default=1_000_000, help="how many requests, by all attackers together")
+    parser.add_argument("--seed", type=int, default=0, help="decides the requests")
+    parser.add_argument("--who", nargs="+", choices=[who.name.lower() for who in Who], help="only these attackers")
+    given = parser.parse_args()
+    attackers = [who for who in Who if given.who is None or who.name.lower() in given.who]
+    begun_s, failed = perf_counter(), False
+    for who in attackers:
+        failed |= campaign(who, given.frames // len(attackers), given.seed)
+    print(f"{given.frames} requests in {perf_counter() - begun_s:.0f} s, {'with faults' if failed else 'no fault'}")
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,31 @@
+"""A few thousand requests of each attacker; `make fuzz` sends millions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from campaigns.fuzz.campaign import attack
+from campaigns.fuzz.plan import Who
+from campaigns.fuzz.shrink import shortest
+from harness.kafka_listener import handlers
+
+FRAMES = 2_000
+
+
+@pytest.mark.parametrize("who", Who, ids=lambda who: who.name.lower())
+def test_no_request_harms_the_broker(who: Who) -> None:
+    report = attack(who, FRAMES, seed=1, quick=True)
+    assert not report.faults, "\n\n".join(fault.text for fault in report.faults.values())
+    assert report.frames >= FRAMES
+
+
+def test_a_fault_is_found_and_reported_with_the_shortest_request() -> None:
+    def heartbeat(request: Any, _: Any) -> Any:
+        raise ValueError(f"a bug with {request.group_id}")
+
+    with handlers(heartbeat=heartbeat):
+        report = attack(Who.USER, 1_000, seed=2, quick=True)
+        [fault] = [fault for fault in report.faults.values() if "a bug with" in fault.text]
+        [frame] = shortest(fault, Who.USER, seed=2)
+    assert frame.startswith(b"\0\x0c")  # the API key of Heartbeat

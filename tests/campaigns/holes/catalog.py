@@ -1,0 +1,309 @@
+"""For each test in README.md, a small change to Klamm's code that opens the hole which the test is about."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Hole(NamedTuple):
+    """With `opened` in place of `closed` in this file of the package, the test must fail."""
+
+    test: str
+    file: str
+    closed: str
+    opened: str
+
+
+def without_check(test: str, file: str, condition: str) -> Hole:
+    """A hole in which an `if` never holds."""
+    return Hole(test, file, f"if {condition}:", "if False:")
+
+
+_SCRAM: Final = "broker/security/sasl/scram.py"
+_SASL_CONFIG: Final = "broker/security/sasl/config.py"
+_SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
+_PARTITIONS: Final = "broker/access/partitions.py"
+_NODES: Final = "transport/node_identity.py"
+_NODE_CONFIG: Final = "cluster/settings/node_config.py"
+_DESCRIBE_FOR_ALL: Final = (
+    "broker/security/authorizer.py",
+    "(client.is_local_operator and operation is Operation.DESCRIBE)",
+    "operation is Operation.DESCRIBE",
+)
+
+OF_APACHE_KAFKA: Final = (
+    without_check("test_nobody_logs_in_as_somebody_else", "broker/security/sasl/plain.py", 'wanted not in ("", user)'),
+    without_check(
+        "test_replicas_of_others_do_not_copy_from_here", "broker/kafka/handlers/fetch.py", "request.replica_id >= 0"
+    ),
+    without_check(
+        "test_no_flag_leads_around_the_right_to_a_transactional_id",
+        _PARTITIONS,
+        "transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG",
+    ),
+    Hole(
+        "test_secrets_are_shown_to_nobody",
+        "broker/membership/config_description.py",
+        "if key.is_sensitive:",
+        "if False:",
+    ),
+    Hole(
+        "test_only_a_comparison_in_constant_time_decides",
+        _SCRAM,
+        "hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key)",
+        "hashlib.new(digest, client_key).digest() == credential.stored_key",
+    ),
+    Hole(
+        "test_memory_grows_with_what_came_not_with_what_was_claimed",
+        "broker/kafka/framing.py",
+        "bytearray(min(size, max(_GROWTH * len(part), _FIRST_BYTES)))",
+        "bytearray(size)",
+    ),
+    Hole(
+        "test_a_bomb_takes_no_more_memory_than_is_allowed",
+        "proto/records/compression.py",
+        "member.decompress(data, left + 1)",
+        "member.decompress(data)",
+    ),
+    Hole(
+        "test_what_would_not_protect_or_not_work_is_refused",
+        "cluster/settings/jaas_keys.py",
+        "module.name not in _MODULES",
+        "False",
+    ),
+    Hole("test_what_would_not_protect_or_not_work_is_refused", _SASL_CONFIG, r'r"https?://[^\s/@]+(/\S*)?"', '".*"'),
+    Hole(
+        "test_without_one_of_its_acls_a_resource_still_has_the_others",
+        "cluster/image.py",
+        "self.access_rules.pop(rule, None)",
+        "self.access_rules = dict.fromkeys(set(list(self.access_rules)[:1]) - {rule})",
+    ),
+    Hole(
+        "test_a_placeholder_is_a_text_like_any_other",
+        _NODE_CONFIG,
+        "properties[name] = value",
+        'properties[name] = __import__("os").path.expandvars(value.replace("${env:", "${"))',
+    ),
+    without_check(
+        "test_a_last_message_must_belong_to_the_first_and_prove_the_password",
+        _SCRAM,
+        'not found["nonce"].endswith(nonce)',
+    ),
+)
+
+OF_KLAMM: Final = (
+    Hole(
+        "test_a_client_cannot_follow_a_leader",
+        _NODES,
+        '/Replicate": Rule(_BROKER, _broker_id)',
+        '/Replicate": Rule(_ANYBODY)',
+    ),
+    without_check(
+        "test_an_epoch_that_nobody_was_given_displaces_no_follower",
+        "broker/replication/streams/service.py",
+        "not await self._until_registered(broker_id, broker_epoch)",
+    ),
+    Hole(
+        "test_an_outsider_reaches_no_controller",
+        "deploy/owned_cluster.py",
+        "TCP if arguments.over_tcp else local_network(folder)",
+        "TCP",
+    ),
+    Hole(
+        "test_a_broker_speaks_in_its_own_name_only",
+        _NODES,
+        '/BrokerSession": Rule(_BROKER, _broker_id)',
+        '/BrokerSession": Rule(_BROKER)',
+    ),
+    Hole("test_controllers_vote_in_their_own_name_only", _NODES, "return sender_id", "return None"),
+    Hole(
+        "test_a_large_request_is_refused_until_the_login_is_done",
+        _SASL_LOGIN,
+        "set_limit(sasl.config.request_bytes_max",
+        "set_limit(sasl.request_bytes_max",
+    ),
+    without_check(
+        "test_when_memory_before_the_login_is_short_the_largest_holders_are_closed",
+        "broker/kafka/unauthenticated_limits.py",
+        "self._held_bytes > self._bytes_max",
+    ),
+    Hole(
+        "test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound",
+        "broker/replication/streams/leader_session.py",
+        "ahead = len(self._ahead) + len(request.positions)",
+        "ahead = len(request.positions)",
+    ),
+    without_check(
+        "test_a_user_has_only_so_many_calls_at_a_time", "broker/rpc/login_guard.py", "self._calls[who] >= calls_max"
+    ),
+    Hole("test_no_message_quotes_a_secret", _NODE_CONFIG, "if key.is_sensitive or ", "if "),
+    without_check(
+        "test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives",
+        "broker/security/login_state.py",
+        "self._user not in (None, login.user)",
+    ),
+    Hole(
+        "test_a_produce_that_is_left_behind_needs_a_login",
+        _SASL_LOGIN,
+        "case LoginStep.SERVE:",
+        "case LoginStep.SERVE | LoginStep.CLOSE | LoginStep.EXPIRED:",
+    ),
+    Hole("test_no_kafka_api_tells_whether_a_hidden_topic_exists", *_DESCRIBE_FOR_ALL),
+    Hole("test_no_grpc_call_tells_whether_a_hidden_topic_exists", *_DESCRIBE_FOR_ALL),
+    Hole(
+        "test_a_client_id_proves_nothing",
+        _PARTITIONS,
+        " and self._client.may(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)",
+        "",
+    ),
+    without_check(
+        "test_an_answer_belongs_to_the_client_and_the_command_that_got_it",
+        "controller/active_controller.py",
+        "command.principal",
+    ),
+    without_check(
+        "test_a_client_needs_the_right_that_the_command_asks_for",
+        "cluster/security/command_rights.py",
+        "not allowed(right)",
+    ),
+    Hole(
+        "test_for_others_than_its_principal_there_is_no_session_of_that_id",
+        "broker/kafka/handlers/shared/fetch_session.py",
+        " and session.owner == owner",
+        "",
+    ),
+    Hole(
+        "test_rule_29_a_fetch_session_asks_again_at_each_fetch",
+        _PARTITIONS,
+        "rules is not self._rules",
+        "not self._rules",
+    ),
+    Hole(
+        "test_files_and_folders_belong_to_the_user_of_the_node",
+        "cluster/process/file_system.py",
+        "_FILE_MODE: Final = 0o600",
+        "_FILE_MODE: Final = 0o644",
+    ),
+    Hole(
+        "test_the_lines_of_an_interval_are_bounded_and_the_rest_is_counted",
+        "cluster/process/bounded_log.py",
+        "if self._lines <= LINES_MAX:",
+        "if True:",
+    ),
+    without_check(
+        "test_no_folder_is_made_for_a_name_that_no_topic_can_have",
+        "broker/log/folder/manager.py",
+        "not is_partition_folder(str(topic_partition))",
+    ),
+    Hole(
+        "test_a_kafka_request_has_no_more_entries_than_rights_explain",
+        "broker/kafka/dispatch.py",
+        "route.read(frame, position, context.entries_max)",
+        "route.read(frame, position)",
+    ),
+    without_check(
+        "test_no_grpc_request_has_more_entries_than_rights_explain",
+        "broker/rpc/entry_guard.py",
+        "has_more_entries(data, kind, ELEMENTS_FOR_ANYBODY)",
+    ),
+    Hole(
+        "test_silent_connections_do_not_switch_off_the_health_checks",
+        "cluster/process/monitoring/http_listener.py",
+        "counts = Counter(each.host for each in (*self._connections, connection))",
+        "return",
+    ),
+    without_check(
+        "test_on_loopback_no_name_of_a_web_site_gets_the_metrics",
+        "cluster/process/monitoring/http_listener.py",
+        "self._is_misdirected(head)",
+    ),
+    without_check(
+        "test_tokens_need_an_expected_audience_and_issuer",
+        "broker/security/sasl/config.py",
+        "missing := config.rules.missing_settings",
+    ),
+    Hole(
+        "test_a_restore_brings_back_no_rights_unasked",
+        "client/operations/archive/restore.py",
+        "if with_rights or (is_empty and is_elsewhere):",
+        "if True:",
+    ),
+    without_check(
+        "test_a_manifest_names_nothing_outside_of_its_backup",
+        "client/operations/archive/confinement.py",
+        "not form.fullmatch(name)",
+    ),
+    Hole(
+        "test_a_backup_with_a_link_is_refused",
+        "client/operations/archive/confinement.py",
+        "path.lstat()",
+        "path.stat()",
+    ),
+    Hole(
+        "test_every_change_leaves_a_line_that_says_who_made_it",
+        "controller/active_controller.py",
+        "machine.on_records = self._audit",
+        "pass",
+    ),
+    Hole(
+        "test_the_cookie_goes_to_no_address_that_others_know",
+        "console/app.py",
+        "visit.cookie, path=visit.root,",
+        "visit.cookie,",
+    ),
+    without_check(
+        "test_passwords_cannot_be_tried_without_end", "console/visitors.py", "not self._brake.admit(attempt)"
+    ),
+    Hole("test_logging_out_takes_the_form_token_and_ends_live_views", "console/visitors.py", "visit.end()", "pass"),
+    Hole(
+        "test_logins_over_grpc_without_tls_are_refused_unless_the_file_allows_them",
+        "broker/listeners.py",
+        "not security.sasl.allows_plain_without_tls",
+        "False",
+    ),
+    Hole(
+        "test_the_image_adds_no_listener_that_is_weaker_than_the_others",
+        "deploy/image/environment.py",
+        "{name}:{protocol}",
+        "{name}:PLAINTEXT",
+    ),
+    Hole(
+        "test_an_entry_for_a_network_is_for_each_of_its_hosts",
+        "cluster/security/access_rules.py",
+        "is_in_network(host, entry.host)",
+        "False",
+    ),
+    Hole(
+        "test_nodes_are_closed_and_ports_advertised_for_localhost_are_published",
+        "deploy/compose/three-nodes.yaml",
+        "  KAFKA_LISTENER_NAME_NODES_SSL_KEYSTORE_LOCATION: /etc/kafka/node/node.pem\n"
+        "  KAFKA_LISTENER_NAME_NODES_SSL_TRUSTSTORE_LOCATION: /etc/kafka/node/ca.pem\n",
+        "",
+    ),
+    Hole(
+        "test_only_the_ports_for_clients_are_open_to_every_pod",
+        "deploy/kubernetes/cluster/network-policy.yaml",
+        "- port: 9192",
+        "- port: 9404",
+    ),
+    Hole(
+        "test_the_command_hides_a_password",
+        "deploy/image/__main__.py",
+        "without_secrets(settings.text)",
+        "settings.text",
+    ),
+    Hole(
+        "test_a_quiet_log_still_has_the_audit_trail",
+        "cluster/process/log_format.py",
+        "level=logging.INFO",
+        "level=level",
+    ),
+    Hole(
+        "test_the_token_that_a_false_server_gets_is_good_at_no_node",
+        "transport/node_protection.py",
+        "token.encode(), certificate,",
+        'token.encode(), b"",',
+    ),
+)
+
+HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

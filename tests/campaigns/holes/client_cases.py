@@ -1,0 +1,48 @@
+"""For each special case in `broker/kafka/client_library.py`, a small change to the code that switches it off."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from campaigns.holes.catalog import Hole
+from klamm.broker.kafka.client_library import CLIENT_CASES
+
+SWITCHES: Final = {
+    "late-record": ("context.library is ClientLibrary.LIBRDKAFKA and any(", "False and any("),
+    "fenced-after-time-out": ("context.library is ClientLibrary.GIVES_UP", "False"),
+    "abort-after-time-out": ("return not result.error and (", "return False and ("),
+    "abort-without-partitions": ("bool(context.begun.transactional_id == abort.transactional_id)", "False"),
+    "offset-fetch-reconnect": ("result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "result-for-each-feature": ('get(request, "client_software_name", "") == "apache-kafka-java"', "False"),
+    "overtaking-batch": ("if overtaken is None:\n            return None", "if True:\n            return None"),
+    "unknown-producer": ("is_first_leader or header.producer_id <= self.forgotten_up_to", "True"),
+    "early-batch": ("if code is not None:", "if False:"),
+    "any-sequence-after-a-minute": ("is_unknown and refused.gave_up(topic_id, number, header, now_ms)", "False"),
+    "produce-version-0": (", advertised_min_version=0", ""),
+    "max-timestamp": ("set_create_time(changed, newest)", "pass"),
+    "repeated-commit": (" or request.commits == state.is_commit\n", "\n"),
+    "record-attributes": ("if data[position] > 0x7F:", "if False:"),
+    "empty-batches": ("if _EMPTY_LENGTH not in data:", "if True:"),
+    "join-of-replaced-group": (
+        "ErrorCode.NONE, member.member_id, self.generation_id, self.protocol_type, protocol_name=name",
+        "ErrorCode.REBALANCE_IN_PROGRESS, member.member_id",
+    ),
+    "leader-epoch-0": ("return replace(offset, leader_epoch=None)", "return offset"),
+    "aliases-before-partitions": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "topic-of-alias": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
+    "wait-for-new-coordinator": ("await context.broker.lost_leaders.wait_for_successor(found)", "False"),
+    "lost-heartbeat-response": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "wake-stalled-producer": ("not error and context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "crashed-broker-listed": ("**_just_crashed(context, image), ", ""),
+    "all-brokers-fenced": ("alive if alive or endpoint is None else {broker_id: endpoint}", "alive"),
+    "telemetry-subscription-id": ("SUBSCRIPTION_ID: Final = 0", "SUBSCRIPTION_ID: Final = 1"),
+    "tls-alert": ("_TLS_OF_JAVA if beginning[2] == 3 else _TLS", "_TLS"),
+    "no-tls-alert": ('_TLS: Final = WrongProtocol(b"", _TLS_REASON)', "_TLS: Final = _TLS_OF_JAVA"),
+    "scram-nonce": ('not found["nonce"].endswith(nonce)', 'found["nonce"] != nonce'),
+    "refused-token": ("if response.refusal is not None:\n            # kafkajs", "if False:\n            # kafkajs"),
+    "close-delay": ("0 if slot.parts is None else _CLOSE_DELAY_SECONDS", "0"),
+}
+"""By the name of the case: a text in its file, and what replaces it."""
+
+CLIENT_HOLES: Final = {case.name: Hole(case.test, case.file, *SWITCHES[case.name]) for case in CLIENT_CASES}

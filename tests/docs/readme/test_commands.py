@@ -1,0 +1,64 @@
+"""A new user follows the README, in a new clone and a new virtual environment. Needs the package index."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+
+import httpx
+import pytest
+from docs.readme import page, steps
+from docs.readme.terminal import Terminal
+from harness.sample_project import write_files
+from harness.samples import sample
+
+# The time-out allows for downloads.
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+
+def test_rule_3_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:
+    terminal.follow(*steps.START)
+    assert "b'hello 9'" in terminal.python(page.program("from klamm.client import Consumer, Producer\n"))
+    terminal.follow(*steps.NEXT)
+    assert (terminal.home / ".bash_completions" / "klamm.sh").is_file()
+    visit_the_console(terminal)
+    terminal.follow(*steps.END, *steps.OTHER_CLUSTERS)
+
+    shown = terminal.follow(steps.DEMO)
+    for fault in ("kill -9 of the leader", "kill -9 of the active controller", "SIGSTOP of a follower"):
+        assert fault in shown
+    assert "a flipped bit in a leader's log" in shown and "the consumer has got the whole records" in shown
+    assert all(f"records of partition {partition} on all replicas" in shown for partition in range(6))
+    assert "ERROR" not in shown
+
+
+def visit_the_console(terminal: Terminal) -> None:
+    with terminal.start(f"{steps.CONSOLE.command} --port 0") as console:
+        assert console.stdout is not None
+        try:
+            line = console.stdout.readline()
+            address = re.search(steps.CONSOLE.prints, line)
+            assert address, line
+            with httpx.Client(follow_redirects=True, trust_env=False, timeout=60) as browser:
+                first = browser.get(address[1]).raise_for_status()
+                assert "letters" in browser.get(first.url.join("topics")).text
+        finally:
+            os.killpg(console.pid, signal.SIGINT)
+        assert "Traceback" not in console.stdout.read()
+
+
+def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_mended(terminal: Terminal) -> None:
+    terminal.enter_new_project()
+    terminal.follow(steps.INSTALL)
+    assert terminal.run("klamm --version").endswith(" (pure Python)\n")
+    [package] = terminal.folder.glob(".venv/lib/*/site-packages/klamm")
+    assert {path.name for path in package.iterdir()}.isdisjoint({"tests", "docs", "examples", "findings", "setup.py"})
+    terminal.run(sample("tutorial-install", {page.CLONE: ""}).strip())  # Klamm itself is there already
+    write_files(terminal.folder, sample("tutorial-service"), f"# test_billing.py\n{page.program('def test_')}")
+    failure = terminal.run("pytest", exit_code=1)
+    assert "1 failed" in failure and page.output() in failure
+
+    mended = {"Producer(common)": 'Producer({**common, "enable.idempotence": True})'}
+    write_files(terminal.folder, sample("tutorial-service", mended))
+    assert "1 passed" in terminal.run("pytest")

@@ -1,0 +1,58 @@
+"""The log events that the pages for operators name exist, and their settings files are valid."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+from harness.repository import PACKAGES, ROOT
+from harness.samples import run_shell, sample
+from klamm.broker.config import BrokerConfig
+from klamm.cluster.settings.node_config import parse_properties
+from klamm.proto.identifiers import BrokerId
+
+PAGES = {
+    name: (ROOT / "docs" / "operations" / f"{name}.md").read_text(encoding="utf-8")
+    for name in ("index", "backups", "upgrades", "troubleshooting", "disks", "monitoring", "scaling")
+}
+SOURCES = "\n".join(
+    path.read_text(encoding="utf-8") for folder in PACKAGES for path in sorted((ROOT / folder).rglob("*.py"))
+)
+WITH_EVENTS = PAGES["index"] + PAGES["troubleshooting"] + PAGES["disks"] + PAGES["monitoring"].split("## Logs")[1]
+EVENTS = sorted(set(re.findall(r"`([a-z]+(?:_[a-z]+)+)`", WITH_EVENTS)))
+
+
+def test_there_are_events() -> None:
+    assert len(EVENTS) > 10
+
+
+@pytest.mark.parametrize("event", EVENTS)
+def test_an_event_that_a_page_names_is_logged(event: str) -> None:
+    assert re.search(rf'"{event}[ "]', SOURCES)
+
+
+def test_the_workers_have_the_ids_ports_and_folders_of_the_table() -> None:
+    settings = parse_properties(sample("workers") + "controller.quorum.bootstrap.servers=10.0.1.1:9292")
+    broker = BrokerConfig.from_properties(settings)
+    assert len(broker.worker_ids) == 3
+    for number, worker_id in enumerate(broker.worker_ids, 1):
+        worker = broker.of_worker(BrokerId(worker_id))
+        row = rf"\| {number} \| {worker_id} \| \d+ \| {worker.listen.port} \| .* \| `{worker.log_dirs[0]}` \|"
+        assert re.search(row, PAGES["scaling"])
+
+
+def test_mirror_maker_reads_from_kafka_and_logs_in_at_klamm() -> None:
+    settings = parse_properties(sample("mirror-properties"))
+    assert [name for name in settings if name.endswith("enabled") and "->" in name] == ["kafka->klamm.enabled"]
+    assert settings["klamm.sasl.jaas.config"].endswith('required username="admin" password="PASSWORD";')
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="Prometheus is not installed")
+def test_prometheus_accepts_its_settings_and_the_alerts(tmp_path: Path) -> None:
+    (tmp_path / "prometheus.yml").write_text(sample("prometheus-config"))
+    checked = run_shell(sample("monitoring-files") + "promtool check config prometheus.yml", tmp_path)
+    assert re.search(r"SUCCESS: [1-9]\d* rules found", checked)
+    assert '"panels"' in (tmp_path / "dashboard.json").read_text()

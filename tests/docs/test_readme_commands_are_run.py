@@ -1,0 +1,44 @@
+"""Every command of the README is run in a new environment: by tests/docs/readme/, or by `.ci/run` itself."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from docs.readme import page, steps
+from klamm.deploy.machine.standing_cluster import ClusterPlan
+
+
+def test_commands_are_found_in_blocks_and_in_sentences() -> None:
+    text = "```shell\nls -l  # why\n```\n```python\n`make x`\n```\nRun `A=1 pip\ninstall b` with `make`, not `acks=1`."
+    assert page.commands(text) == {"ls -l", "A=1 pip install b"}
+
+
+def test_the_commands_that_are_run_are_those_of_the_readme() -> None:
+    assert {step.command for step in steps.IN_TESTS} | set(steps.IN_CI) == page.commands()
+
+
+@pytest.mark.parametrize("line", [*steps.IN_CI.values(), "make test-compiled-install"])
+def test_ci_runs_the_commands_that_no_test_runs(line: str) -> None:
+    script = (page.ROOT / ".ci" / "run").read_text(encoding="utf-8")
+    assert re.search(rf"^[^#\n]*\b{line}( |$)", script, re.MULTILINE)
+
+
+def test_the_programs_name_the_ports_of_a_cluster_without_options() -> None:
+    """The tests that run the programs replace these by free ports."""
+    plan = ClusterPlan()
+    assert f"Kafka clients connect to `{plan.host}:{plan.kafka_ports[0]}`" in page.TEXT
+    assert page.SDK_SERVERS.split(",") == [f"{plan.host}:{plan.first_broker_port}"]
+
+
+def test_no_command_creates_a_topic_that_a_program_above_it_has_made() -> None:
+    """A reader who follows the page has that topic already: topics are created when they are first used."""
+    for created in re.finditer(r"klamm topics create (\w+)", page.TEXT):
+        assert f'"{created[1]}"' not in page.TEXT[: created.start()]
+
+
+def test_the_readme_is_short() -> None:
+    lines = page.TEXT.splitlines()
+    assert len(lines) <= 150
+    assert [line for line in lines if len(line) > 140] == []
+    assert len(page.program("def test_").splitlines()) <= 10

@@ -1,0 +1,113 @@
+"""The generated reference (docs/site/reference.py) has every public name and every command, each with a description."""
+
+from __future__ import annotations
+
+import inspect
+import pkgutil
+import re
+import runpy
+import typing
+from collections.abc import Iterator
+from typing import Any
+
+import klamm.client
+import klamm.client.tracing
+import klamm.testing
+import pytest
+from harness.repository import ROOT
+from klamm.cli.app import COMMANDS
+from klamm.testing import pytest_plugin
+
+REFERENCE = runpy.run_path(str(ROOT / "docs" / "site" / "reference.py"))
+DOCUMENTED: dict[str, list[str]] = REFERENCE["documented"]()
+
+
+def page(name: str) -> str:
+    return REFERENCE["expand"]((ROOT / "docs" / "reference" / name).read_text(encoding="utf-8"))
+
+
+def is_described(thing: Any) -> bool:
+    # Dataclasses and named tuples without a docstring get their signature instead.
+    text = thing.__doc__ or ""
+    return bool(text) and not text.startswith(("See the module", f"{getattr(thing, '__name__', '')}(", ":raises"))
+
+
+def methods(owner: Any) -> Iterator[tuple[str, Any]]:
+    for name, member in inspect.getmembers_static(owner):
+        function = member.fget if isinstance(member, property) else getattr(member, "__func__", member)
+        if name[0] != "_" and inspect.isfunction(function) and function.__module__.startswith("klamm."):
+            yield name, function
+
+
+@pytest.mark.parametrize(
+    "module", [klamm.client, klamm.client.tracing, klamm.testing], ids=lambda module: module.__name__
+)
+def test_each_public_name_is_in_the_reference(module: Any) -> None:
+    paths = [path for path in DOCUMENTED if path.rpartition(".")[0] == module.__name__]
+    shown = [*map(pkgutil.resolve_name, paths), *REFERENCE["error_classes"]()]
+    assert [name for name in module.__all__ if getattr(module, name) not in shown] == []
+
+
+def test_the_sdk_needs_no_import_from_an_inner_module() -> None:
+    paths = re.findall(r"<!-- api: (\S+)", (ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"))
+    assert {path.rpartition(".")[0] for path in paths} == {"klamm.client", "klamm.client.tracing"}
+    errors = REFERENCE["error_classes"]()
+    assert [getattr(klamm.client.errors, error.__name__) for error in errors] == errors
+
+
+def test_what_admin_methods_take_and_return_is_public() -> None:
+    signatures = " ".join(str(typing.get_type_hints(method)) for _, method in methods(klamm.client.AsyncAdmin))
+    names = set(re.findall(r"\bklamm[\w.]*\.(\w+)", signatures))
+    assert "TopicInfo" in names
+    assert names - set(klamm.client.__all__) == set()
+
+
+@pytest.mark.parametrize("path", DOCUMENTED)
+def test_each_name_and_its_methods_have_a_docstring(path: str) -> None:
+    if path.startswith("klamm.testing.container."):
+        pytest.importorskip("testcontainers")
+    thing = pkgutil.resolve_name(path)
+    assert is_described(thing)
+    shown = [(name, method) for name, method in methods(thing) if name not in DOCUMENTED[path]]
+    assert [name for name, method in shown if not is_described(method)] == []
+
+
+def test_each_error_is_explained() -> None:
+    text = page("sdk.md")
+    assert [each for each in REFERENCE["error_classes"]() if not each.__doc__ or f"`{each.__name__}`" not in text] == []
+
+
+def test_commands_have_the_settings_of_the_real_command_line() -> None:
+    """A command remembers the help option of its first context, and the tests share their commands."""
+    assert {tuple(context.help_option_names) for context in REFERENCE["all_commands"]()} == {("-h", "--help")}
+
+
+def test_each_command_is_there_with_its_arguments_and_options() -> None:
+    sections = {section.split("\n")[0].strip("# "): section for section in page("commands.md").split("\n##")}
+    contexts = list(REFERENCE["all_commands"]())
+    assert {f"klamm {command.name}" for command in COMMANDS} | {"klamm topics create"} <= set(sections)
+    undescribed = [context.command_path for context in contexts if not context.command.help]
+    for context in contexts:
+        for option in context.command.params:
+            if not option.hidden and option.param_type_name == "option":
+                assert f"`{option.opts[0]}" in sections[context.command_path].replace(" / ", "`")
+            if not option.hidden and not option.help:
+                undescribed.append(f"{context.command_path} {option.opts[0]}")
+    assert undescribed == []
+
+
+def test_the_fixtures_marks_and_options_of_pytest_are_there(request: pytest.FixtureRequest) -> None:
+    text, config = page("test-kit.md"), request.config
+    fixtures = re.findall(r"^def (klamm\w*)\(", inspect.getsource(pytest_plugin), re.MULTILINE)
+    marks = [line.partition("(")[0] for line in config.getini("markers") if line.startswith("klamm")]
+    options = ["--" + name.replace("_", "-") for name in vars(config.option) if name.startswith("klamm")]
+    keys = [name for name in config._parser._inidict if name.startswith("klamm")]
+    assert all((fixtures, marks, options, keys))
+    expected = [
+        *(f"### `{name}`\n\n" for name in fixtures),
+        *(f"@pytest.mark.{name}(" for name in marks),
+        *(f"| `{name} " for name in options),
+        *(f"| `{name}` |" for name in keys),
+    ]
+    assert [each for each in expected if each not in text] == []
+    assert [name for name in fixtures if f"### `{name}`\n\n\n" in text] == []

@@ -1,0 +1,44 @@
+"""pyproject.toml lists every package of the source tree: a missing one would be missing from the wheel."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+from harness.repository import PACKAGES
+
+ROOT = Path(__file__).resolve().parents[2]
+IN_THE_ROOT = {"__init__.py", "setup.py"}
+
+
+def test_every_package_is_listed() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    found = {"klamm"}
+    for folder in PACKAGES:
+        for init in (ROOT / folder).rglob("__init__.py"):
+            found.add(".".join(("klamm", *init.parent.relative_to(ROOT).parts)))
+    assert set(settings["tool"]["setuptools"]["packages"]) == found
+
+
+def test_the_root_holds_no_python_but_its_init_and_what_builds_it() -> None:
+    assert {path.name for path in ROOT.glob("*.py")} - {"_version.py"} == IN_THE_ROOT
+
+
+def test_generated_code_does_not_ask_for_new_versions() -> None:
+    """Newer generators write such checks, and then Klamm could not be installed beside many other packages."""
+    for path in (ROOT / "proto").glob("*_pb2*.py"):
+        text = path.read_text()
+        assert "ValidateProtobufRuntimeVersion" not in text, path.name
+        assert "GRPC_GENERATED_VERSION" not in text, path.name
+
+
+def test_the_image_is_built_from_all_of_the_package() -> None:
+    admitted = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
+    assert admitted >= {*PACKAGES, *IN_THE_ROOT, "README.md", "publication.toml"}
+
+
+def test_compiled_wheels_are_built_for_every_supported_python() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    minors = [each[-1] for each in settings["project"]["classifiers"] if " :: 3.1" in each]
+    for pattern in settings["tool"]["cibuildwheel"]["build"]:
+        assert pattern.startswith(f"cp31{{{','.join(minors)}}}-")

@@ -1,0 +1,443 @@
+"""The klamm command as a user types it, without a running cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import typer
+from harness.fake_broker import FakeCluster
+from harness.free_ports import free_range
+from klamm.cli.app import main
+from klamm.cli.console import listen
+from klamm.cli.terminal import output as terminal
+from klamm.cli.terminal.output import client_errors
+from klamm.client.network.loop_thread import loop_thread
+from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
+from klamm.controller.format import main as format_command
+from klamm.controller.raft.contract import WAY_OUT
+from klamm.deploy.machine.cluster_processes import ClusterProcesses
+from klamm.deploy.machine.errors import DeployError
+from klamm.deploy.machine.node_process import ProcessState
+from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
+from klamm.proto.broker_pb2 import ProducerHeartbeat
+from klamm.proto.build_info import VERSION_LINE
+
+
+@dataclass(frozen=True)
+class Done:
+    code: int
+    output: str
+    errors: str
+
+
+Klamm = Callable[..., Done]
+
+
+@pytest.fixture
+def klamm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Klamm:
+    """Runs a command in an empty folder."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("KLAMM_BOOTSTRAP_SERVERS", raising=False)
+    monkeypatch.setenv("COLUMNS", "200")
+
+    def run(*arguments: str) -> Done:
+        monkeypatch.setattr(sys, "argv", ["klamm", *arguments])
+        with pytest.raises(SystemExit) as end:
+            main()
+        code, (output, errors) = end.value.code, capsys.readouterr()
+        if isinstance(code, str):  # Python writes the text to standard error and exits with 1
+            return Done(1, output, f"{errors}{code}\n")
+        return Done(code or 0, output, errors)
+
+    return run
+
+
+@pytest.fixture
+def taken_port() -> Iterator[int]:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        listener.listen()
+        yield listener.getsockname()[1]
+
+
+def _free_ports() -> list[int]:
+    first = free_range(30)
+    return [first, first + 10, first + 20]
+
+
+def _small_cluster() -> list[str]:
+    """Options for one broker and one controller."""
+    kafka, broker, controller = map(str, _free_ports())
+    ports = ["--kafka-port", kafka, "--broker-port", broker, "--controller-port", controller]
+    return ["--brokers", "1", "--controllers", "1", *ports]
+
+
+# --- up ----------------------------------------------------------------------------------------------------------
+
+
+def test_up_refuses_the_data_folder_of_a_kafka_broker(klamm: Klamm) -> None:
+    Path("meta.properties").write_text("version=1\n", encoding="utf-8")
+    done = klamm("up")
+    assert done.code == 1 and "is the data folder of a broker of Apache Kafka or Klamm" in done.errors
+    assert os.listdir() == ["meta.properties"]
+
+
+def test_a_first_start_on_a_taken_port_leaves_no_cluster_behind(
+    klamm: Klamm, taken_port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(StandingCluster, "start", lambda _, on_progress: None)
+    options = _small_cluster()
+    refused = klamm("up", *options, "--kafka-port", str(taken_port))
+    assert refused.code == 1
+    assert f"port {taken_port} on 127.0.0.1 is in use by" in refused.errors
+    assert f"pid {os.getpid()}" in refused.errors
+    assert refused.errors.endswith("choose other ports with --kafka-port\n")
+    assert list(Path().iterdir()) == []
+    again = klamm("up", *options)
+    assert again.code == 0, again.errors
+    assert f"127.0.0.1:{options[5]}" in again.output
+
+
+def test_every_option_whose_ports_are_taken_is_named(klamm: Klamm, taken_port: int) -> None:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        listener.listen()
+        second = listener.getsockname()[1]
+        refused = klamm("up", *_small_cluster(), "--kafka-port", str(taken_port), "--controller-port", str(second))
+    assert refused.errors.endswith("choose other ports with --kafka-port and --controller-port\n")
+
+
+def test_an_existing_cluster_keeps_its_ports(klamm: Klamm, taken_port: int) -> None:
+    _, broker, controller = _free_ports()
+    plan = ClusterPlan(1, 1, first_broker_port=broker, first_controller_port=controller, first_kafka_port=taken_port)
+    StandingCluster.create(Path(".klamm"), plan)
+    refused = klamm("up")
+    assert refused.code == 1
+    assert f"port {taken_port}" in refused.errors
+    assert "stop that program first, because the cluster in .klamm cannot change its ports" in refused.errors
+
+
+@pytest.mark.parametrize(
+    ("combined", "number_of_nodes", "is_stuck"),
+    [(False, 3, False), (False, 5, False), (True, 3, False), (True, 5, True)],
+)
+def test_up_says_how_to_bring_back_a_quorum(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, combined: bool, number_of_nodes: int, is_stuck: bool
+) -> None:
+    """All controllers but the first were killed. A broker in the same process can serve only with a quorum."""
+    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(number_of_nodes, number_of_nodes, combined=combined))
+    alive = {"controller-1", "broker-1"} | ({spec.name for spec in cluster.layout.brokers} if not combined else set())
+    states = {s.name: ProcessState.RUNNING if s.name in alive else ProcessState.DOWN for s in cluster.layout.nodes}
+    monkeypatch.setattr(StandingCluster, "states", lambda _: states)
+    monkeypatch.setattr(StandingCluster, "status", lambda _: _status())
+    done = klamm("up")
+    assert done.code == 1
+    assert ("`klamm down` and then `klamm up`" in done.errors) is is_stuck
+    assert (f"klamm {'broker' if combined else 'controller'} start 2\n" in done.output) is not is_stuck
+
+
+@pytest.mark.parametrize(
+    ("options", "to_change"),
+    [
+        (["--kafka-port", "9190"], "--kafka-port"),
+        (["--broker-port", "9290"], "--broker-port"),
+        (["--controller-port", "9092"], "--controller-port"),
+        (["--kafka-port", "9192", "--broker-port", "9192"], "--kafka-port"),
+        (["--kafka-port", "7000", "--broker-port", "7001", "--controller-port", "8000"], "--kafka-port"),
+    ],
+)
+def test_ports_of_the_cluster_itself_that_overlap(klamm: Klamm, options: list[str], to_change: str) -> None:
+    refused = klamm("up", *options)
+    assert refused.code == 2
+    assert f"Invalid value for {to_change}" in refused.errors
+    assert "overlap" in refused.errors
+    assert list(Path().iterdir()) == []
+
+
+# --- folders without a cluster -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "command", ["up", "down", "status", "clean --yes", "broker kill 1", "controller start 1", "controller readmit 1"]
+)
+def test_a_file_in_place_of_the_folder(klamm: Klamm, command: str) -> None:
+    Path("FILE").write_text("mine", encoding="utf-8")
+    assert klamm(*command.split(), "--folder", "FILE") == Done(1, "", "klamm: FILE: Not a directory\n")
+    assert Path("FILE").read_text(encoding="utf-8") == "mine"
+
+
+@pytest.mark.parametrize("command", ["up", "status"])
+def test_an_os_error_is_one_line(klamm: Klamm, command: str) -> None:
+    name = "x" * 300
+    done = klamm(*command.split(), *(_small_cluster() if command == "up" else []), "--folder", name)
+    assert (done.code, done.output) == (1, "")
+    assert done.errors.startswith(f"klamm: {name}")
+    assert done.errors.endswith(": File name too long\n")
+    assert done.errors.count("\n") == 1
+
+
+@pytest.mark.parametrize("command", ["up", "down", "clean --yes"])
+def test_nodes_whose_folder_was_removed_are_found(klamm: Klamm, command: str) -> None:
+    """Otherwise they would write into the folder of a new cluster."""
+    config = Path(".klamm/broker-1/node.properties").absolute()
+    program = [sys.executable, "-c", "import sys; sys.stdin.read()", str(config)]
+    with subprocess.Popen(program, stdin=subprocess.PIPE) as node:
+        done = klamm(*command.split())
+        assert not Path(".klamm").exists()
+        assert (done.code, done.output) == (1, "")
+        assert f"stop them with `kill {node.pid}`" in done.errors
+        node.communicate()
+    assert klamm("down").code == 0
+
+
+# --- clean -------------------------------------------------------------------------------------------------------
+
+
+def test_clean_names_the_files_that_it_keeps(klamm: Klamm) -> None:
+    Path("notes.txt").write_text("mine", encoding="utf-8")
+    StandingCluster.create(Path(), ClusterPlan(1, 1))
+    done = klamm("clean", "--yes", "--folder", ".")
+    assert (done.code, done.errors) == (0, "")
+    assert "notes.txt" in done.output
+    assert [path.name for path in Path().iterdir()] == ["notes.txt"]
+
+
+def test_clean_removes_a_folder_without_other_files(klamm: Klamm) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    assert klamm("clean", "--yes") == Done(0, "Deleted the cluster in .klamm.\n", "")
+    assert list(Path().iterdir()) == []
+
+
+def test_clean_does_not_ask_about_a_cluster_that_is_running(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    monkeypatch.setattr(StandingCluster, "states", lambda _: {"broker-1": ProcessState.RUNNING})
+    done = klamm("clean")
+    assert (done.code, done.output) == (1, "")  # standard input would have ended the question
+    assert "still running: broker-1" in done.errors
+
+
+# --- the client's commands ---------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def asked(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
+    """The bootstrap servers of each command that was run."""
+    servers: list[str | None] = []
+
+    def connect(bootstrap_servers: str | None) -> None:
+        servers.append(bootstrap_servers)
+        raise typer.Exit
+
+    monkeypatch.setattr(terminal, "_connect", connect)
+    return servers
+
+
+def test_client_commands_find_the_cluster_of_this_folder(
+    klamm: Klamm, asked: list[str | None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    klamm("topics", "list")
+    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(2, 1, first_broker_port=19192))
+    done = klamm("topics", "list")  # another cluster may have the ports by now
+    assert (done.code, done.output) == (1, "") and "is not running; start it with `klamm up`" in done.errors
+    states = {spec.name: ProcessState.DOWN for spec in cluster.layout.nodes} | {"broker-2": ProcessState.RUNNING}
+    monkeypatch.setattr(StandingCluster, "states", lambda _: states)
+    klamm("topics", "list")
+    klamm("groups", "list")
+    klamm("topics", "list", "--bootstrap-servers", "there:1")
+    here = "127.0.0.1:19192,127.0.0.1:19193"
+    assert asked == [None, here, here, "there:1"]
+
+
+def test_client_commands_do_not_guess_where_the_cluster_of_this_folder_is(
+    klamm: Klamm, asked: list[str | None]
+) -> None:
+    Path(".klamm").mkdir()
+    state_path(Path(".klamm")).write_text("{}", encoding="utf-8")
+    done = klamm("topics", "list")
+    assert done.code == 1
+    assert "cannot read" in done.errors
+    klamm("topics", "list", "--bootstrap-servers", "there:1")
+    assert asked == ["there:1"]
+
+
+def test_help_of_client_commands_says_where_they_look(klamm: Klamm) -> None:
+    Path(".klamm").mkdir()
+    state_path(Path(".klamm")).write_text("{}", encoding="utf-8")
+    done = klamm("topics", "list", "--help")
+    assert done.code == 0
+    assert "the cluster in .klamm" in " ".join(done.output.split())
+
+
+# --- status ------------------------------------------------------------------------------------------------------
+
+
+def _status(process: str = "running", offline: tuple[int, ...] = ()) -> ClusterStatus:
+    controller = NodeStatus(
+        "controller-1", "controller", 1, 11, "127.0.0.1:9292", "/c", "/c/log.txt", "running", 0, True, True
+    )
+    broker = NodeStatus("broker-1", "broker", 1, 12, "127.0.0.1:9192", "/b", "/b/log.txt", process, fenced=False)
+    topics = (TopicStatus("orders", 3, (), offline),)
+    return ClusterStatus("c", "127.0.0.1:9192", 1, "controller-1", (controller, broker), topics)
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "errors"),
+    [
+        (_status(), 0, ""),
+        (_status(process="paused"), 1, "klamm: the cluster is not healthy: broker-1 is paused\n"),
+        (
+            _status(offline=(2,)),
+            1,
+            "klamm: the cluster is not healthy: 1 of 1 topics have partitions without a leader\n",
+        ),
+        (
+            _status(process="paused", offline=(2,)),
+            1,
+            "klamm: the cluster is not healthy:\n"
+            "  broker-1 is paused\n"
+            "  1 of 1 topics have partitions without a leader\n",
+        ),
+    ],
+)
+@pytest.mark.parametrize("options", [[], ["--json"]])
+def test_status_tells_scripts_whether_the_cluster_is_healthy(
+    klamm: Klamm,
+    monkeypatch: pytest.MonkeyPatch,
+    options: list[str],
+    status: ClusterStatus,
+    code: int,
+    errors: str,
+) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    monkeypatch.setattr(StandingCluster, "status", lambda _: status)
+    done = klamm("status", *options)
+    assert (done.code, done.errors) == (code, errors)
+    if options:
+        assert json.loads(done.output)["healthy"] is (code == 0)
+    else:
+        assert done.output.endswith("\nThe cluster is healthy.\n") is (code == 0)
+
+
+@pytest.mark.slow
+def test_status_of_any_cluster(klamm: Klamm) -> None:
+    async def start() -> FakeCluster:
+        cluster = await FakeCluster().start()
+        cluster.create_topic("orders", 2)
+        return cluster
+
+    cluster = loop_thread().run(start())
+    try:
+        servers = ("--bootstrap-server", cluster.bootstrap_servers.split(",")[0])
+        well = klamm("status", *servers)
+        assert (well.code, well.errors) == (0, "")
+        assert all(f"broker-{broker.broker_id}" in well.output for broker in cluster.brokers)
+        cluster.move_leader("orders", 1, None)
+        loop_thread().run(cluster.brokers[2].stop())
+        ill = klamm("status", "--json", *servers)
+        assert ill.code == 1
+        problems = ["broker-2 is unreachable", "1 of 1 topics have partitions without a leader"]
+        assert (json.loads(ill.output)["healthy"], json.loads(ill.output)["problems"]) == (False, problems)
+        waited = klamm("status", "--wait", "--timeout", "2", *servers)
+        assert (waited.code, waited.errors.splitlines()[0]) == (1, f"Waiting: {', '.join(problems)}")
+        loop_thread().run(cluster.brokers[2].start())
+        cluster.move_leader("orders", 1, 1)
+        assert klamm("status", "--wait", *servers).code == 0
+    finally:
+        loop_thread().run(cluster.stop())
+    gone = klamm("status", *servers)
+    assert gone.code == 1
+    assert gone.errors.startswith(f"klamm: no broker responds at {servers[1]}")
+
+
+def test_status_without_a_cluster_says_how_to_reach_another(klamm: Klamm) -> None:
+    done = klamm("status")
+    assert done.code == 1
+    assert "klamm up" in done.errors and "--bootstrap-servers" in done.errors
+
+
+# --- words and names ---------------------------------------------------------------------------------------------
+
+
+def test_a_password_that_is_not_utf_8_is_refused_without_showing_it(klamm: Klamm, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("hidden", encoding="utf-16")
+    done = klamm("users", "set", "ann", "--password-file", "password", "--bootstrap-servers", "127.0.0.1:1")
+    assert done.code == 2 and "is not UTF-8" in done.errors and "0xff" not in done.errors
+
+
+def test_a_number_too_large_for_a_request_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises((typer.Exit, SystemExit)), client_errors():
+        ProducerHeartbeat(producer_id=10**30)
+    assert "is too large" in capsys.readouterr().err
+
+
+def test_version_and_help(klamm: Klamm) -> None:
+    assert klamm("--version") == Done(0, f"{VERSION_LINE}\n", "")
+    assert klamm("-h") == klamm("--help")
+    assert klamm("broker", "kill", "-h").code == 0
+
+
+@pytest.mark.parametrize("group", ["", "topics", "partitions", "groups", "broker", "controller", "demo"])
+def test_help_fits_80_columns_without_being_cut(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, group: str) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    shown = klamm(*group.split(), "--help").output
+    assert max(map(len, shown.splitlines())) <= 80
+    assert "..." not in shown.partition("Commands:")[2]
+
+
+@pytest.mark.parametrize("name", ["2", "broker-2", "Broker-2", "node-2"])
+def test_a_node_has_a_number_and_a_name(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    killed: list[str] = []
+    monkeypatch.setattr(ClusterProcesses, "kill", lambda _, spec: killed.append(spec.name))
+    StandingCluster.create(Path(".klamm"), ClusterPlan(3, 1))
+    done = klamm("broker", "kill", name)
+    assert (done.code, killed) == (0, ["broker-2"])
+    assert "klamm broker start 2\n" in done.output
+    assert klamm("brokers", "kill", name).code == 0
+
+
+@pytest.mark.parametrize("name", ["controller-2", "x", "-1", ""])
+def test_invalid_broker_names_are_refused(klamm: Klamm, name: str) -> None:
+    refused = klamm("broker", "kill", "--", name)
+    assert refused.code == 2
+    assert "must be a broker, such as 2 or broker-2" in refused.errors
+
+
+def test_a_console_whose_port_is_in_use() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        with pytest.raises(DeployError, match=f"port {port} is in use.* --port"):
+            listen("127.0.0.1", port)
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
+    monkeypatch.setenv("_KLAMM_COMPLETE", f"complete_{shell}")
+    monkeypatch.setenv("COMP_WORDS", "klamm topics de")
+    monkeypatch.setenv("COMP_CWORD", "2")
+    monkeypatch.setenv("_TYPER_COMPLETE_ARGS", "klamm topics de")
+    monkeypatch.setenv("_TYPER_COMPLETE_FISH_ACTION", "get-args")
+    done = klamm()
+    assert done.code == 0
+    assert "describe" in done.output and "delete" in done.output and "create" not in done.output
+
+
+# --- a damaged controller ----------------------------------------------------------------------------------------
+
+
+def test_the_recommended_command_readmits_a_damaged_controller(klamm: Klamm) -> None:
+    """Runs the command that the controller's own error message recommends."""
+    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    data = cluster.layout.controllers[0].data_folder
+    assert format_command(["new", "--data-folder", str(data), "--quorum-id", cluster.layout.quorum_id]) == 0
+    assert "`klamm controller readmit N --set-aside` and then `klamm controller start N`" in WAY_OUT
+    done = klamm("controller", "readmit", "1", "--set-aside")
+    assert done.code == 0, done.errors
+    assert len(list(data.glob("set-aside-*"))) == 1

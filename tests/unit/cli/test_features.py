@@ -1,0 +1,34 @@
+"""`klamm features` shows Kafka's features of groups, and asks for a safe downgrade by default."""
+
+from __future__ import annotations
+
+from unittest.mock import MagicMock
+
+import pytest
+from harness.fake_admin import connect_commands_to
+from klamm.client.structs import UpgradeType
+from unit.cli.test_client_commands import klamm
+
+
+def test_describe(monkeypatch: pytest.MonkeyPatch) -> None:
+    admin = MagicMock()
+    admin.describe_cluster.return_value.configure_mock(metadata_version=33, metadata_version_max=34)
+    connect_commands_to(admin, monkeypatch)
+    *rows, _, advice = klamm("features", "describe").stdout.splitlines()[-5:]
+    assert [" ".join(row.split()) for row in rows] == [
+        "metadata.version 33 34",
+        "share.version 0 2",
+        "streams.version 0 1",
+    ]
+    assert advice.endswith("klamm features upgrade")
+
+
+@pytest.mark.parametrize(
+    ("unsafe", "kind"), [(False, UpgradeType.SAFE_DOWNGRADE), (True, UpgradeType.UNSAFE_DOWNGRADE)]
+)
+def test_downgrade(unsafe: bool, kind: UpgradeType, monkeypatch: pytest.MonkeyPatch) -> None:
+    admin = MagicMock()
+    connect_commands_to(admin, monkeypatch)
+    done = klamm("features", "downgrade", "--metadata-version", "24", "--dry-run", *["--unsafe"] * unsafe)
+    admin.update_features.assert_called_once_with(24, validate_only=True, upgrade_type=kind)
+    assert done.stdout == "metadata.version can be lowered to 24.\n"

@@ -1,0 +1,67 @@
+"""`klamm --help` is fast because it imports no heavy modules, and a terminal of 80 columns shows all of it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+from harness.klamm_command import run_klamm
+from klamm.cli.app import COMMANDS
+from klamm.cli.commands import Commands, LazyCommand
+
+
+def test_help_imports_nothing_heavy() -> None:
+    program = (
+        "import sys\n"
+        "sys.argv = ['klamm', '--help']\n"
+        "from klamm.cli.app import main\n"
+        "try:\n    main()\nexcept SystemExit as end:\n    assert not end.code\n"
+        "heavy = {'grpc', 'rich.table', 'psutil', 'asyncio', 'aiokafka', 'google.protobuf'} & set(sys.modules)\n"
+        "print('heavy:', sorted(heavy))\n"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert done.stdout.rstrip().endswith("heavy: []")
+    for command in ("up", "down", "status", "clean", "demo", "broker", "controller", "topics", "produce", "consume"):
+        assert f"  {command} " in done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "loaded"),
+    [(["--help"], []), (["users", "list", "--help"], ["users"]), (["down", "-h"], ["folder", "up"])],
+)
+def test_only_the_called_group_is_loaded(arguments: list[str], loaded: list[str]) -> None:
+    program = (
+        "import sys\n"
+        "from klamm.cli.app import main\n"
+        "before = set(sys.modules)\n"
+        "try:\n    main()\nexcept SystemExit as end:\n    assert not end.code\n"
+        "print(sorted(name.split('.')[-1] for name in set(sys.modules) - before if name.startswith('klamm.cli.')))\n"
+    )
+    done = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines()[-1] == str(loaded)
+
+
+def test_loading_all_groups_imports_no_grpc() -> None:
+    """The help of a command, completion and the hint for a misspelt command load groups, and must stay quick."""
+    program = (
+        "import sys\n"
+        "from klamm.cli.app import COMMANDS\n"
+        "for command in COMMANDS:\n    command.load()\n"
+        "print(sorted({'grpc', 'rich.table', 'asyncio'} & set(sys.modules)))\n"
+    )
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+@pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.name)
+def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand) -> None:
+    assert command.load().get_short_help_str(200) == command.help
+
+
+@pytest.mark.parametrize("group", ["", *(each.name for each in COMMANDS if isinstance(each.load(), Commands))])
+@pytest.mark.slow
+def test_no_description_of_a_command_is_cut(group: str) -> None:
+    shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}).stdout
+    commands = shown.partition("Commands:\n")[2].splitlines()
+    assert commands and not [line for line in commands if line.endswith("..") or not line.endswith(".")]

@@ -1,0 +1,56 @@
+"""Which JSON values a filter selects."""
+
+from __future__ import annotations
+
+import pytest
+from klamm.console.records.field_filter import parse_filter
+
+ORDER = {
+    "id": 2**63 - 1,
+    "total": 120.5,
+    "zip": "01234",
+    "paid": True,
+    "note": None,
+    "day": "2026-01-31",
+    "Customer": {"city": "New York and Boston"},
+    "items": [{"name": "lamp"}, {"name": "desk", "tags": ["oak"]}],
+    "gifts": [],
+    "trace.id": "a=b",
+}
+
+
+def selects(text: str, data: object = ORDER) -> bool:
+    return all(each.holds(data) for each in parse_filter(text))
+
+
+@pytest.mark.parametrize(
+    ("fits", "does_not"),
+    [
+        (f"id = {2**63 - 1}", f"id = {2**63 - 2}"),
+        ("total>100 and total <= 120.5", "total > 100 and total < 120.5"),
+        ("zip == 01234", "zip = 1234"),
+        ("paid = true", "paid = 1"),
+        ("note = null", "missing = null"),
+        ("day >= 2026-01-01", "day > 5"),
+        ('customer.city = "new york and boston"', "city ~ york"),
+        ("customer.city ~ YORK", "customer ~ york"),
+        ("items.name = desk", "items.name != desk"),
+        ("items.tags != pine", "missing != pine"),
+        ("gifts", "gifts.name"),
+        ("trace.id = a=b", "trace"),
+    ],
+)
+def test_conditions(fits: str, does_not: str) -> None:
+    assert selects(fits) and not selects(does_not)
+
+
+def test_what_is_no_object_has_no_fields() -> None:
+    assert not any(selects("a", data) for data in ("a", None, ["a"], []))
+
+
+@pytest.mark.parametrize(
+    "text", ["a =", "= 1", "a = 1 or b = 2", "a = 1 and", 'a = "x', "a <> 1", "a" * 301, "a and " * 5 + "a"]
+)
+def test_a_mistake_is_refused(text: str) -> None:
+    with pytest.raises(ValueError, match="filter"):
+        parse_filter(text)

@@ -1,0 +1,47 @@
+"""What the settings hide is gone, wherever it stands, and whatever the record looks like."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of
+
+
+@pytest.mark.parametrize(
+    ("content", "fields", "left"),
+    [
+        ({"email": "a@b", "id": 1}, {"email"}, {"email": HIDDEN, "id": 1}),
+        ({"who": [{"Email": "a@b"}, {"email": {"of": 1}}]}, {"email"}, {"who": [{"Email": HIDDEN}, {"email": HIDDEN}]}),
+        ({"card": {"number": 1}, "number": 2}, {"card.number"}, {"card": {"number": HIDDEN}, "number": 2}),
+        ({"cards": [{"number": 1}]}, {"cards.number"}, {"cards": [{"number": HIDDEN}]}),
+        ({"a.b": 1, "x": {"a": {"b": 1}}}, {"a.b"}, {"a.b": HIDDEN, "x": {"a": {"b": HIDDEN}}}),
+        ({"my_email": 1}, {"email"}, {"my_email": 1}),
+        ({"email": "a@b"}, {ALL}, HIDDEN),
+        ("email=a@b", {"email"}, HIDDEN),
+        (["a@b", [1], {"tags": ["x"]}], {"email"}, [HIDDEN, [HIDDEN], {"tags": ["x"]}]),
+        ({"body": '{"email": "a@b", "id": 1}'}, {"body.email"}, {"body": '{"email": "***", "id": 1}'}),
+        ({"body": '{"Email": "a@b', "line": "[INFO] up"}, {"email"}, {"body": HIDDEN, "line": "[INFO] up"}),
+    ],
+)
+def test_fields(content: Any, fields: set[str], left: Any) -> None:
+    assert hide(content, frozenset(fields)) == left
+
+
+def test_what_is_nested_too_deeply_is_hidden() -> None:
+    content: Any = "secret"
+    for _ in range(900):
+        content = [content]
+    assert "secret" not in str(hide(content, frozenset(["email"])))
+
+
+def test_all_masks_of_a_topic_count() -> None:
+    masks = (
+        Mask("customers-*", value=frozenset(["email"])),
+        Mask("*", headers=frozenset(["token"])),
+        Mask("other", key=frozenset([ALL])),
+    )
+    mask = mask_of("customers-eu", masks)
+    assert mask == TopicMask(value=frozenset(["email"]), headers=frozenset(["token"]))
+    assert (mask.header("Token", "x"), mask.header("by", "x")) == (HIDDEN, "x")
+    assert mask_of("customers", ()) == TopicMask()

@@ -1,0 +1,56 @@
+"""The timeline tells of damage, repair and waiting."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from klamm.client.structs import Problem, ProblemList
+from klamm.console.site import _pages
+from klamm.console.watch.problem_events import _STORIES, problem_events, with_last_known
+from klamm.console.watch.view import ClusterView
+from klamm.proto.problems import kind_name
+from klamm.proto.problems_pb2 import ProblemKind
+
+NOTHING = ProblemList()
+DAMAGED = Problem("damaged", "Offsets 5 to 9 are damaged.", "orders", 0, broker_id=2)
+REPAIRED = replace(DAMAGED, kind="repaired", message="Offsets 5 to 9 were repaired.")
+WAITS = Problem("election_waits", "Start broker 3.", "orders", 1, controller_id=1)
+
+
+def titles(old: ProblemList, new: ProblemList) -> list[str]:
+    return [event.title for event in problem_events(old, new)]
+
+
+def test_damage_and_its_repair_are_one_event_each() -> None:
+    damaged, repaired = ProblemList(faults=(DAMAGED,)), ProblemList(events=(REPAIRED,))
+    (event,) = problem_events(NOTHING, damaged)
+    assert (event.kind, event.title) == ("bad", "orders-0: broker 2 has found damaged records")
+    assert event.why.endswith(DAMAGED.message)
+    assert titles(damaged, ProblemList(faults=(replace(DAMAGED, message="More are damaged."),))) == []
+    assert titles(damaged, repaired) == titles(NOTHING, repaired) == ["orders-0: broker 2 has repaired damaged records"]
+    assert titles(repaired, repaired) == []
+
+
+def test_many_partitions_that_wait_are_one_event_and_so_is_the_end() -> None:
+    waiting = ProblemList(faults=tuple(replace(WAITS, partition=number) for number in range(50)))
+    assert titles(NOTHING, waiting) == ["orders-0, orders-1 and 48 more partitions: the election of a leader waits"]
+    assert titles(waiting, NOTHING) == ["orders-0, orders-1 and 48 more partitions: the election waits no longer"]
+    assert titles(waiting, ProblemList(faults_left_out=50)) == []
+
+
+def test_the_silence_of_a_node_is_no_good_news() -> None:
+    old = ProblemList(faults=(DAMAGED, WAITS), events=(REPAIRED,))
+    assert with_last_known(old, NOTHING, lambda _: True) == old
+    assert with_last_known(old, NOTHING, lambda node: node == 2) == replace(old, faults=(DAMAGED,))
+
+
+def test_the_page_gets_sentences() -> None:
+    sent = ClusterView(0, 1, 1, (), (), reported=ProblemList(faults=(DAMAGED,), events=(REPAIRED,))).to_json()
+    assert (sent["faults"], sent["notes"]) == (["orders-0 on broker-2: Offsets 5 to 9 are damaged."], [])
+
+
+@pytest.mark.parametrize("kind", [kind_name(kind) for kind in ProblemKind.values() if kind])
+def test_every_kind_is_explained(kind: str) -> None:
+    page = _pages.loader.get_source(_pages, "learn.html")[0]  # type: ignore[union-attr]
+    assert f'id="{_STORIES[kind].lesson}"' in page

@@ -1,0 +1,158 @@
+"""Who may use the console, and for how long."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from types import SimpleNamespace
+from typing import Any, cast
+
+import httpx
+import pytest
+import uvicorn
+from harness.console_browser import browser
+from harness.kafka_listener import soon
+from klamm.cli import console
+from klamm.client import AsyncAdmin
+from klamm.console import site
+from klamm.console import visitors as visitors_module
+from klamm.console.visitors import ROOTS, VISIT_S_MAX, Desk, Visitors
+from klamm.proto.errors import SaslAuthenticationFailedError
+from klamm.transport import login_rate_limit as login_brake
+
+
+def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:
+    """Even if nobody else has come in since."""
+
+    async def main() -> None:
+        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+        async with browser(visitors, follow_redirects=False) as client:
+            await client.get(f"/?token={visitors.token}")
+            (visit,) = visitors._visits.values()
+            visit._used_s -= VISIT_S_MAX + 1
+            async with visit.request():  # such as an open live view
+                assert (await client.get("/learn")).status_code == 200
+            assert (await client.get("/learn")).status_code == 200
+            visit._used_s -= VISIT_S_MAX + 1
+            assert (await client.get("/learn")).headers["location"] == "/login"
+            assert not visitors._visits
+        await visitors.close()
+
+    asyncio.run(main())
+
+
+def test_the_address_on_the_command_line_of_a_browser_is_good_for_one_visit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Others on the machine can read it there for as long as the browser runs."""
+    opened: list[str] = []
+
+    def run(server: uvicorn.Server, sockets: object) -> None:
+        async def main() -> None:
+            transport = httpx.ASGITransport(cast(Any, server.config.app))
+            async with httpx.AsyncClient(transport=transport) as client:
+                assert (await client.get(opened[0])).headers["location"].startswith(ROOTS)
+            async with httpx.AsyncClient(transport=transport) as another:
+                assert (await another.get(opened[0])).headers["location"] == "/login"
+
+        asyncio.run(main())
+
+    monkeypatch.setattr(uvicorn.Server, "run", run)
+    monkeypatch.setattr("webbrowser.open", opened.append)
+    console._serve("127.0.0.1:1", "127.0.0.1", 0, None, None, login=False, names=[], open_browser=True)
+    assert len(opened) == 1
+
+
+@pytest.fixture
+def team(monkeypatch: pytest.MonkeyPatch) -> Visitors:
+    """A console with logins, at a cluster in which every user has the password "right"."""
+
+    def admin(desk: Desk) -> AsyncAdmin:
+        async def check_connection() -> None:
+            if desk.settings["sasl_plain_password"] != "right":
+                raise SaslAuthenticationFailedError("wrong")
+
+        return cast(AsyncAdmin, SimpleNamespace(check_connection=check_connection))
+
+    monkeypatch.setattr(Desk, "admin", admin)
+    monkeypatch.setattr(Desk, "begin", lambda _: None)
+    return Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=True)
+
+
+ANN = {"user": "ann", "password": "right"}
+
+
+def test_the_cookie_goes_to_no_address_that_others_know(team: Visitors) -> None:
+    async def main() -> None:
+        async with browser(team) as client, browser(team) as stranger:
+            await client.post("/login", data=ANN)
+            assert "cookie" in client.build_request("GET", "/learn").headers
+            for path in ("/", "/learn", ROOTS, f"{ROOTS}guessed/"):
+                assert "cookie" not in client.build_request("GET", f"http://console:9999{path}").headers
+                assert client.base_url.path.rstrip("/") not in (await stranger.get(path)).text
+            shared = await stranger.get(f"{client.base_url}learn")
+            assert shared.url.path == "/login"
+            assert (await stranger.post(shared.url, data=ANN)).url == f"{stranger.base_url}learn"
+            assert stranger.base_url != client.base_url
+
+    asyncio.run(main())
+
+
+def test_no_page_links_to_an_address_outside_of_its_visit() -> None:
+    for path in (*site.STATIC.glob("*.js"), *site.STATIC.with_name("templates").iterdir()):
+        found = re.findall(r"""(?:href ?= ?|action=|fetch\(|EventSource\()["`]/(?!static/).*""", path.read_text())
+        assert not found, f"{path.name}: begin these with `root`"
+
+
+@pytest.mark.parametrize("header", [{}, {"Origin": "https://console"}, {"X-Forwarded-Proto": "https"}])
+def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: dict[str, str]) -> None:
+    response = asyncio.run(browser(team, follow_redirects=False).post("/login", data=ANN, headers=header))
+    assert ("Secure" in response.headers["set-cookie"].split("; ")) == bool(header)
+
+
+def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.LogCaptureFixture) -> None:
+    async def status(address: str, user: str, password: str = "wrong") -> int:
+        async with browser(team, follow_redirects=False, address=address) as client:
+            return (await client.post("/login", data={"user": user, "password": password})).status_code
+
+    async def main() -> None:
+        assert await status("10.0.0.1", "ann", "right") == 303
+        at_once = [status(f"10.0.1.{number}", "ann") for number in range(login_brake.FAILURES_PER_USER_MAX + 2)]
+        assert sorted(await asyncio.gather(*at_once))[-3:] == [200, 429, 429]
+        assert await status("10.0.0.2", "ann", "right") == 429
+        assert await status("10.0.0.1", "ann", "right") == 303, "she has logged in from there before"
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(login_brake, "WINDOW_S", 1e9)
+        asyncio.run(main())
+    assert "console_login_failed user='ann' address='10.0.1.0'" in caplog.text
+
+
+def test_one_address_cannot_try_many_users_until_its_failures_are_old() -> None:
+    brake, limit = login_brake.LoginBrake(), login_brake.FAILURES_PER_ADDRESS_MAX
+    assert sum(brake.admit(login_brake.Attempt(0.0, f"user-{number}", "there")) for number in range(50)) == limit
+    assert brake.admit(login_brake.Attempt(login_brake.WINDOW_S, "ann", "there"))
+
+
+def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        admin = await team.log_in("admin", "right", "")
+        for _ in range(5):
+            await team.log_in("ann", "right", "")
+        assert await team.find(admin.cookie) is admin and len(team._visits) == 3
+
+    monkeypatch.setattr(visitors_module, "VISITS_MAX", 3)
+    asyncio.run(main())
+
+
+def test_logging_out_takes_the_form_token_and_ends_live_views(team: Visitors) -> None:
+    async def main() -> None:
+        async with browser(team) as client:
+            await client.post("/login", data=ANN)
+            (visit,) = team._visits.values()
+            live = asyncio.create_task(client.get("/live/stream"))
+            await soon(lambda: visit._requests)
+            assert (await client.post("/logout")).status_code == 403 and not live.done()
+            assert (await client.post("/logout", data={"token": visit.form_token})).url.path == "/login"
+            await soon(live.done)
+            assert live.result().headers["content-type"].startswith("text/event-stream")
+
+    asyncio.run(main())

@@ -1,0 +1,125 @@
+"""The bounds on the registry's connections, and its stop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import Any
+
+import pytest
+from klamm.registry import listener
+from klamm.registry.settings import RegistrySettings
+from starlette.responses import Response
+
+GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
+Send = Callable[[bytes], Awaitable[asyncio.StreamReader]]
+
+
+async def echo(scope: Any, receive: Any, send: Any) -> None:
+    while (await receive()).get("more_body"):
+        pass
+    await Response(f"from {scope['client'][0]}.")(scope, receive, send)
+
+
+@asynccontextmanager
+async def serving(app: Any = echo, **properties: str) -> AsyncIterator[tuple[listener.Listeners, Send]]:
+    given = {key.replace("_", "."): value for key, value in properties.items()}
+    listeners = listener.Listeners(RegistrySettings.from_properties({"listeners": "http://127.0.0.1:0", **given}))
+    listeners.hold()
+    listeners.serve(app)
+    async with AsyncExitStack() as stack, asyncio.timeout(30):
+        stack.push_async_callback(listeners.stop)
+
+        async def send(data: bytes) -> asyncio.StreamReader:
+            reader, writer = await asyncio.open_connection(*listeners.urls[0].address)
+            stack.callback(lambda: writer.transport.abort())  # keeps the writer, which closes when it is collected
+            writer.write(data)
+            return reader
+
+        yield listeners, send
+
+
+async def until_closed(reader: asyncio.StreamReader) -> bytes:
+    with suppress(ConnectionResetError):
+        return await reader.read()
+    return b""
+
+
+@pytest.mark.parametrize(
+    ("limit", "data"),
+    [
+        ("FIRST_REQUEST_S_MAX", GET[:10]),
+        ("REQUEST_S_MAX", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n{"),
+        ("IDLE_S_MAX", GET + GET[:10]),
+    ],
+)
+def test_a_slow_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, limit: str, data: bytes) -> None:
+    for each in ("FIRST_REQUEST_S_MAX", "REQUEST_S_MAX", "IDLE_S_MAX"):
+        monkeypatch.setattr(listener, each, 0.05 if each == limit else 1000)
+
+    async def run() -> None:
+        async with serving() as (listeners, send):
+            await until_closed(await send(data))
+            assert listeners.connections == []
+
+    asyncio.run(run())
+
+
+def test_endless_headers_are_refused() -> None:
+    async def run() -> bytes:
+        async with serving() as (_, send):
+            return await (await send(GET[:-2] + b"X: " + b"x" * listener.HEAD_BYTES_MAX)).readline()
+
+    assert b" 400 " in asyncio.run(run())
+
+
+def test_silent_connections_cannot_keep_a_client_out() -> None:
+    async def run() -> None:
+        async with serving(max_connections="2") as (listeners, send):
+            silent = [await send(b"") for _ in range(4)]
+            assert b" 200 " in await (await send(GET)).readline()
+            assert [await until_closed(each) for each in silent[:3]] == [b""] * 3
+            assert len(listeners.connections) == 2
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("proxies", "seen"), [("", "127.0.0.1"), ("10.0.0.9", "127.0.0.1"), ("127.0.0.1", "10.1.1.1")])
+def test_only_a_trusted_proxy_may_tell_the_clients_address(proxies: str, seen: str) -> None:
+    async def run() -> bytes:
+        async with serving(trusted_proxies=proxies) as (_, send):
+            return await until_closed(await send(GET[:-2] + b"X-Forwarded-For: 10.1.1.1\r\nConnection: close\r\n\r\n"))
+
+    assert asyncio.run(run()).endswith(f"from {seen}.".encode())
+
+
+def test_a_request_under_way_is_answered_during_a_stop() -> None:
+    async def run() -> bytes:
+        has_begun, may_end = asyncio.Event(), asyncio.Event()
+
+        async def slow(scope: Any, receive: Any, send: Any) -> None:
+            has_begun.set()
+            await may_end.wait()
+            await echo(scope, receive, send)
+
+        async with serving(slow) as (listeners, send):
+            idle, busy = await send(b""), await send(GET)
+            await has_begun.wait()
+            stop = asyncio.create_task(listeners.stop())
+            await until_closed(idle)
+            may_end.set()
+            await stop
+            return await until_closed(busy)
+
+    assert asyncio.run(run()).endswith(b"from 127.0.0.1.")
+
+
+def test_a_port_that_is_taken_is_named() -> None:
+    async def run() -> None:
+        async with serving() as (listeners, _):
+            second = listener.Listeners(RegistrySettings.from_properties({"listeners": str(listeners.urls[0])}))
+            with pytest.raises(OSError, match=f"cannot listen on {listeners.urls[0]}: .*choose another one"):
+                second.hold()
+
+    asyncio.run(run())

@@ -1,0 +1,282 @@
+"""Every gRPC channel, server and port of Klamm is opened here: one function for each kind of connection.
+
+    client_channel       the SDK to a broker or controller
+    controller_channel   a broker to a controller; blocking_controller_channel is for its threads
+    replica_channel      a follower to the leader of its partitions
+    transaction_channel  a broker to another one, for all but replication
+    raft_channel         a controller to another one
+    observer_channel     `klamm` on the machine of a local cluster to any of its nodes; for blocking calls
+
+    broker_server, node_server, controller_server; open_port for clients, open_node_port for nodes
+
+What the kinds share is said once; where they differ, the comment says why.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import grpc
+import grpc.aio
+
+from ..proto.errors import ERROR_CODE_KEY
+from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
+from .login_metadata import METADATA_BYTES_MAX
+from .node_identity import NodeRole
+from .node_network import TCP, NodeNetwork
+from .tls.certificates import Certificates, TlsStores
+
+if TYPE_CHECKING:
+    from .node_protection import NodeProtection
+
+Options = tuple[tuple[str, Any], ...]
+
+# gRPC receives a whole message before Klamm can refuse it. So only responses may have a large batch, and producers send
+# one in pieces.
+_RESPONSE_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX + RECORD_BATCH_BYTES_MAX
+_UNCOMPRESSED: Final[Options] = (
+    # Compressed messages are refused. grpcio 1.81 and older decompress a message completely before they check its size,
+    # so a small message could fill the memory. Klamm's own messages are never compressed; record batches may be.
+    ("grpc.compression_enabled_algorithms_bitset", 1),  # "identity" alone
+    ("grpc.per_message_decompression", 0),
+)
+_CHANNEL: Final[Options] = (
+    *_UNCOMPRESSED,
+    ("grpc.max_send_message_length", GRPC_MESSAGE_BYTES_MAX),
+    ("grpc.max_receive_message_length", _RESPONSE_BYTES_MAX),
+    ("grpc.enable_http_proxy", 0),
+)
+
+# A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds. The minimum
+# is also the time that one attempt to connect may take, and a busy machine needs more than 50 ms.
+_FAST_RECONNECT: Final[Options] = (
+    ("grpc.initial_reconnect_backoff_ms", 50),
+    ("grpc.min_reconnect_backoff_ms", 1_000),
+    ("grpc.max_reconnect_backoff_ms", 250),
+)
+
+# A connection may die silently, for example when a firewall forgets it. TCP alone would notice after a quarter of an
+# hour. The timeout is also TCP's user timeout.
+_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000))
+_PINGS_UNLIMITED: Final[Options] = (("grpc.http2.max_pings_without_data", 0),)
+
+CLIENT_OPTIONS: Final[Options] = (
+    *_CHANNEL,
+    *_FAST_RECONNECT,
+    *_KEEPALIVE,
+    *_PINGS_UNLIMITED,
+    ("grpc.enable_retries", 0),  # the SDK retries, with sequence numbers; gRPC must not do so behind its back
+    ("grpc.service_config_disable_resolution", 1),
+)
+_CONTROLLER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE)
+_TRANSACTION_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE, *_PINGS_UNLIMITED)
+_REPLICA_OPTIONS: Final[Options] = (
+    *_CHANNEL,
+    *_KEEPALIVE,
+    *_PINGS_UNLIMITED,
+    # Each stream has its own connection, and the fetcher decides when to try again.
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.initial_reconnect_backoff_ms", 2_000),
+    ("grpc.min_reconnect_backoff_ms", 2_000),
+    ("grpc.max_reconnect_backoff_ms", 2_000),
+)
+_RAFT_OPTIONS: Final[Options] = (
+    *_CHANNEL,
+    # Without pings, gRPC would retry a connection through a network that swallows packets less and less often.
+    ("grpc.keepalive_time_ms", 5_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    *_PINGS_UNLIMITED,
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.initial_reconnect_backoff_ms", 50),
+    ("grpc.min_reconnect_backoff_ms", 500),
+    ("grpc.max_reconnect_backoff_ms", 1_000),
+)
+_OBSERVER_OPTIONS: Final[Options] = (
+    *_CHANNEL,
+    ("grpc.primary_user_agent", "klamm/klamm-status"),  # its client id, which keeps it out of the faults of tests
+    ("grpc.use_local_subchannel_pool", 1),  # a new channel to a restarted node must not wait out an old back-off
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 500),
+)
+
+_SERVER: Final[Options] = (
+    *_UNCOMPRESSED,
+    ("grpc.max_send_message_length", _RESPONSE_BYTES_MAX),
+    ("grpc.max_receive_message_length", GRPC_MESSAGE_BYTES_MAX),
+    ("grpc.so_reuseport", 0),  # a port in use is an error, never a port shared
+    # gRPC's default is two minutes, in which each silent connection takes a file descriptor.
+    ("grpc.server_handshake_timeout_ms", 10_000),
+    # Peers ping every few seconds to notice a dead connection. Only a flood of pings ends the connection.
+    ("grpc.http2.min_ping_interval_without_data_ms", 1_000),
+    ("grpc.http2.max_ping_strikes", 100),
+)
+_NODE_STREAMS_MAX: Final = 1_000
+"""Calls under way on one connection between nodes; more wait at the caller. Only a few of them last long."""
+NODE_CALLS_MAX: Final = 10_000
+"""Calls under way at one server for nodes; more are refused."""
+_CLIENT_STREAMS_MAX: Final = 10_000
+"""The same for one connection of clients. All clients of a process share theirs, and each has a few calls that last."""
+CLIENT_CALLS_MAX: Final = 40_000
+"""The same for a server for clients. Each call takes about 30 KiB."""
+_BROKER_SERVER: Final[Options] = (
+    *_SERVER,
+    # The broker pings too: a follower that was stopped or cut off must not keep its stream forever.
+    *_KEEPALIVE,
+    ("grpc.keepalive_permit_without_calls", 1),
+    *_PINGS_UNLIMITED,
+)
+
+
+def client_channel(
+    address: str, *more_options: tuple[str, Any], certificates: Certificates | None = None
+) -> grpc.aio.Channel:
+    """With `certificates` it uses TLS, and checks the name of the host."""
+    return _open(address, (*CLIENT_OPTIONS, *more_options), certificates)
+
+
+def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.CONTROLLER, _CONTROLLER_OPTIONS)
+
+
+def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
+    """Reads no file, and keeps the certificates that it was opened with."""
+    options = (*_CONTROLLER_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
+    protection = network.protections.get(NodeRole.CONTROLLER)
+    certificates = network.certificates if protection is None else protection.certificates
+    if certificates is None:
+        return grpc.insecure_channel(network.target(address), options=options)
+    from .tls.grpc_credentials import channel_credentials
+
+    stores = certificates.last_seen
+    stores, token, name = (stores, None, None) if protection is None else protection.caller_side(address, stores)
+    return grpc.secure_channel(address, channel_credentials(stores, token), _expecting(name, options))
+
+
+def replica_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.BROKER, _REPLICA_OPTIONS)
+
+
+def transaction_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.BROKER, _TRANSACTION_OPTIONS)
+
+
+def raft_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.CONTROLLER, _RAFT_OPTIONS)
+
+
+def observer_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
+    return grpc.insecure_channel(network.target(address), options=_OBSERVER_OPTIONS)
+
+
+def _to_node(address: str, network: NodeNetwork, called: NodeRole, options: Options) -> grpc.aio.Channel:
+    protection = network.protections.get(called)
+    certificates = network.certificates if protection is None else protection.certificates
+    return _open(network.target(address), options, certificates, protection)
+
+
+def _open(
+    target: str, options: Options, certificates: Certificates | None, protection: NodeProtection | None = None
+) -> grpc.aio.Channel:
+    if certificates is None:
+        return grpc.aio.insecure_channel(target, options=options)
+    from .renewed_channel import RenewedChannel
+    from .tls.grpc_credentials import channel_credentials
+
+    def open_channel(stores: TlsStores) -> grpc.aio.Channel:
+        stores, token, name = (stores, None, None) if protection is None else protection.caller_side(target, stores)
+        return grpc.aio.secure_channel(target, channel_credentials(stores, token), options=_expecting(name, options))
+
+    return RenewedChannel(target, certificates, open_channel, None if protection is None else protection.servers)
+
+
+def _expecting(name: str | None, options: Options) -> Options:
+    """With `name`, the server's certificate must have it in place of the name of its host."""
+    return options if name is None else (*options, ("grpc.ssl_target_name_override", name))
+
+
+def broker_server(*interceptors: grpc.aio.ServerInterceptor, connections_max: int | None = None) -> grpc.aio.Server:
+    """For what a broker serves to clients. It closes further connections at once, as all servers here do."""
+    limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
+    return grpc.aio.server(
+        interceptors=interceptors,
+        options=(*_BROKER_SERVER, *limits, *_limit(connections_max)),
+        maximum_concurrent_rpcs=CLIENT_CALLS_MAX,
+    )
+
+
+def _limit(connections_max: int | None) -> Options:
+    # gRPC aborts the process if the option has the value that stands for no limit.
+    return () if connections_max is None else (("grpc.max_allowed_incoming_connections", connections_max),)
+
+
+def node_server(network: NodeNetwork = TCP, *, connections_max: int | None = None) -> grpc.aio.Server:
+    """For what a broker serves to other brokers alone."""
+    return _node_server(network, NodeRole.BROKER, (*_BROKER_SERVER, *_limit(connections_max)))
+
+
+def controller_server(network: NodeNetwork = TCP, *, connections_max: int | None = None) -> grpc.aio.Server:
+    return _node_server(network, NodeRole.CONTROLLER, (*_SERVER, *_limit(connections_max)))
+
+
+def _node_server(network: NodeNetwork, role: NodeRole, options: Options) -> grpc.aio.Server:
+    interceptors: tuple[grpc.aio.ServerInterceptor, ...] = ()
+    if network.certificates is not None or role in network.protections:
+        from .node_guard import NodeGuard
+
+        interceptors = (NodeGuard(network.cluster, network.protections.get(role)),)
+    return grpc.aio.server(
+        interceptors=interceptors,
+        options=(*options, ("grpc.max_concurrent_streams", _NODE_STREAMS_MAX)),
+        maximum_concurrent_rpcs=NODE_CALLS_MAX,
+    )
+
+
+def open_port(
+    server: grpc.aio.Server, address: str, certificates: Certificates | None = None, *, require_client: bool = False
+) -> int:
+    """Listens for clients. Returns the port, which the kernel chooses if the address has port 0.
+
+    :param certificates: for TLS
+    :param require_client: whether clients must show a certificate of a trusted authority
+    :raises RuntimeError: the port is in use or not allowed, or the host is not this machine's.
+    """
+    if certificates is None:
+        return server.add_insecure_port(address)
+    from .tls.grpc_credentials import server_credentials
+
+    return server.add_secure_port(address, server_credentials(certificates, require_client=require_client))
+
+
+def open_node_port(
+    server: grpc.aio.Server, address: str, network: NodeNetwork, role: NodeRole = NodeRole.BROKER
+) -> int:
+    """Listens for other nodes, as this role. Returns the port, which the kernel chooses if the address has port 0.
+
+    :raises RuntimeError: the port is in use or not allowed, or the host is not this machine's.
+    :raises SocketDirectoryError: the directory for sockets cannot be used
+    """
+    if network.certificates is not None:
+        return open_port(server, address, network.certificates, require_client=True)
+    if (protection := network.protections.get(role)) is not None:
+        return open_port(server, address, protection.certificates, require_client=protection.requires_certificate)
+    host, _, port = address.rpartition(":")
+    wanted = network.prepare(int(port))
+    opened = server.add_insecure_port(network.target(f"{host}:{wanted}"))
+    return wanted if network.socket_dir is not None else opened
+
+
+def address_of(host: str, port: int) -> str:
+    """As gRPC takes it: IPv6 addresses need brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def error_number(error: grpc.RpcError) -> int | None:
+    """The number of the Kafka error with which a server ended the call; None if gRPC itself ended it."""
+    if isinstance(error, grpc.aio.AioRpcError):
+        for key, value in error.trailing_metadata() or ():  # dict() fails on it in old versions of grpcio
+            if key == ERROR_CODE_KEY:
+                try:
+                    return int(value)
+                except ValueError:
+                    return None
+    return None

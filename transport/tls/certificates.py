@@ -1,0 +1,246 @@
+"""Key and certificates of one process, read from files, and read again when the files change.
+
+Whoever needs them asks `Certificates.current` for each new connection. Once a minute this looks at the files: whole
+files are compared, because Kubernetes exchanges links, and because times of files may lie. New certificates that cannot
+be used are told in the log, and the old ones stay in use. Connections that are open already stay open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import time
+import weakref
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from ...proto.errors import KafkaConfigurationError
+
+if TYPE_CHECKING:
+    from .pem import KeyStore, TrustStore
+
+logger = logging.getLogger(__name__)
+
+LOOK_EVERY_S: Final = 60
+WARNING_BEFORE_S: Final = 30 * 86_400
+_WARN_EVERY_S: Final = 86_400
+_FILE_BYTES_MAX: Final = 1024 * 1024
+
+Store = TypeVar("Store")
+Source = Path | str
+"""A file in PEM, JKS or PKCS#12, or PEM text itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """Where key and certificates are. Several sources are read as if they were one file."""
+
+    key_store: Sequence[Source] = field(default=(), repr=False)
+    """Private key and certificate chain. Empty: this side does not say who it is."""
+    trust_store: Sequence[Source] = ()
+    """Certificates of the authorities (CAs) to trust. Empty: those that the operating system trusts."""
+    key_password: str | None = field(default=None, repr=False)
+    key_store_password: str | None = field(default=None, repr=False)
+    """Only JKS and PKCS#12 have these two."""
+    trust_store_password: str | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class TlsStores:
+    """What was read at one time. It never changes; new certificates come as a new instance."""
+
+    key_store: KeyStore | None
+    trust_store: TrustStore | None
+
+    @property
+    def expires_at_s(self) -> float:
+        """Unix time from which on connections will fail."""
+        stores = (self.key_store, self.trust_store)
+        return min((store.expires_at_s for store in stores if store is not None), default=float("inf"))
+
+
+_IN_USE: Final[weakref.WeakSet[Certificates]] = weakref.WeakSet()
+
+
+def look_at_all() -> None:
+    """Looks at the files of all certificates of this process at once, for those who do not want to wait a minute."""
+    for certificates in list(_IN_USE):
+        certificates.look()
+
+
+def expiry_times() -> dict[str, float]:
+    """When the certificates in use expire, in Unix time, by the files that they are in."""
+    found: dict[str, float] = {}
+    for certificates in list(_IN_USE):
+        expires_at_s = certificates.current.expires_at_s
+        if expires_at_s < float("inf"):
+            found[certificates.name] = min(expires_at_s, found.get(certificates.name, expires_at_s))
+    return found
+
+
+async def watch_all() -> None:
+    """Looks at the files of all certificates now and every minute, until cancelled.
+
+    Otherwise a process that opens no connections for months would tell nobody that its certificates expire.
+    """
+    while True:
+        if _IN_USE:
+            await asyncio.to_thread(look_at_all)
+        await asyncio.sleep(LOOK_EVERY_S)
+
+
+class Certificates:
+    """The newest certificates that can be used. May be asked from any thread."""
+
+    def __init__(
+        self,
+        files: TlsFiles,
+        *,
+        check: Callable[[TlsStores], None] | None = None,
+        now_s: Callable[[], float] = time.time,
+        monotonic_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """Reads the files.
+
+        `check` may refuse certificates, now and later, by raising a KafkaConfigurationError.
+
+        :raises KafkaConfigurationError: they cannot be used; says what to do
+        """
+        self._files = files
+        self._check = check
+        self._now_s = now_s
+        self._monotonic_s = monotonic_s
+        self._lock = threading.Lock()
+        self._looked_at_s = monotonic_s()
+        self._warned_at_s = float("-inf")
+        self._last_error = ""
+        self._texts = self._read()
+        self._current = self._load(self._texts)
+        _IN_USE.add(self)
+
+    @property
+    def files(self) -> TlsFiles:
+        return self._files
+
+    def adopt(self, other: Certificates) -> None:
+        """Uses the files and the certificates of `other` from now on, for those who cannot be given another object."""
+        with self._lock:
+            self._files, self._check, self._texts = other._files, other._check, other._texts
+            self._current, self._last_error = other._current, ""
+
+    @property
+    def name(self) -> str:
+        """The files, for operators. The text of a certificate that is in none is not shown."""
+        sources = (*self._files.key_store, *self._files.trust_store)
+        return ", ".join(str(source) if isinstance(source, Path) else "(settings)" for source in dict.fromkeys(sources))
+
+    @property
+    def current(self) -> TlsStores:
+        """The certificates for a new connection. To see whether they have changed, compare instances with `is`."""
+        if self._monotonic_s() - self._looked_at_s >= LOOK_EVERY_S and self._lock.acquire(blocking=False):
+            try:
+                self._look()
+            finally:
+                self._lock.release()
+        return self._current
+
+    @property
+    def last_seen(self) -> TlsStores:
+        """Like `current`, but never looks at the files."""
+        return self._current
+
+    def look(self) -> TlsStores:
+        """Looks at the files at once."""
+        with self._lock:
+            self._look()
+        return self._current
+
+    def _look(self) -> None:
+        self._looked_at_s = self._monotonic_s()
+        try:
+            texts = self._read()
+            if texts != self._texts:
+                self._current = self._load(texts)
+                self._texts = texts
+                logger.info(
+                    "certificates_exchanged names=%s", self._current.key_store and self._current.key_store.names
+                )
+            self._last_error = ""
+        except KafkaConfigurationError as error:
+            if str(error) != self._last_error:
+                logger.error("certificates_not_exchanged the old ones stay in use: %s", error)
+            self._last_error = str(error)
+        self._warn_before_expiry()
+
+    def _warn_before_expiry(self) -> None:
+        left_s = self._current.expires_at_s - self._now_s()
+        if left_s < WARNING_BEFORE_S and self._monotonic_s() - self._warned_at_s >= _WARN_EVERY_S:
+            self._warned_at_s = self._monotonic_s()
+            logger.warning(
+                "certificates_expire days=%d files=%s; write new ones to these files, no restart is needed",
+                left_s // 86_400,
+                ", ".join(map(_name, (*self._files.key_store, *self._files.trust_store))),
+            )
+
+    def _read(self) -> tuple[bytes, bytes]:
+        return _read_all(self._files.key_store), _read_all(self._files.trust_store)
+
+    def _load(self, texts: tuple[bytes, bytes]) -> TlsStores:
+        from .java_stores import key_store_as_pem, trust_store_as_pem
+        from .pem import read_key_store, read_trust_store  # first by the constructor, and never without TLS
+
+        files, now_s = self._files, self._now_s()
+
+        def key_store() -> KeyStore:
+            text = key_store_as_pem(texts[0], files.key_store_password, files.key_password)
+            return read_key_store(text, files.key_password, now_s)
+
+        def trust_store() -> TrustStore:
+            return read_trust_store(trust_store_as_pem(texts[1], files.trust_store_password), now_s)
+
+        stores = TlsStores(_named(files.key_store, key_store), _named(files.trust_store, trust_store))
+        if self._check is not None:
+            self._check(stores)
+        return stores
+
+
+def _named(sources: Sequence[Source], read: Callable[[], Store]) -> Store | None:
+    """Reads one store, if there are files for it. An error begins with their names."""
+    if not sources:
+        return None
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.x509 import InvalidVersion
+
+    try:
+        return read()
+    except KafkaConfigurationError as error:
+        problem = str(error)
+    except (
+        ValueError,
+        UnsupportedAlgorithm,
+        InvalidVersion,
+    ) as error:  # of a certificate; keys are read with more care
+        problem = f"has a certificate that cannot be used: {error}"
+    raise KafkaConfigurationError(f"{', '.join(map(_name, sources))}: {problem}")
+
+
+def _read_all(sources: Sequence[Source]) -> bytes:
+    return b"\n".join(source.encode() if isinstance(source, str) else _read_file(source) for source in sources)
+
+
+def _read_file(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            data = file.read(_FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise KafkaConfigurationError(f"{path}: {error.strerror}") from None
+    if len(data) > _FILE_BYTES_MAX:
+        raise KafkaConfigurationError(f"{path}: is larger than 1 MiB, so it cannot be a file of certificates")
+    return data
+
+
+def _name(source: Source) -> str:
+    return "the PEM text in the settings" if isinstance(source, str) else str(source)
