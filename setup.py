@@ -1,4 +1,4 @@
-"""What pyproject.toml cannot say: the version, the addresses of publication.toml, and the compiled build.
+"""What pyproject.toml cannot say: the packages, the version, the addresses of publication.toml, and the compiled build.
 
 `KLAMM_COMPILE=1 pip install .` needs a C compiler and some minutes. mypyc then compiles the modules that the producer
 and the broker use for every request to C extensions. They are the same Python code and do the same, only faster.
@@ -145,6 +145,12 @@ def metadata() -> dict[str, Any]:
     }
 
 
+def packages() -> list[str]:
+    """Returns all packages. The root of the repository is `klamm`, and each folder with an `__init__.py` is in it."""
+    folders = (init.parent for top in Path().glob("*/__init__.py") for init in top.parent.rglob("__init__.py"))
+    return ["klamm", *sorted(".".join(("klamm", *folder.parts)) for folder in folders)]
+
+
 def extensions() -> list[Any]:
     """Returns the C extensions when a wheel is built. Before that, pip only asks for the build requirements."""
     if "bdist_wheel" not in sys.argv:
@@ -189,4 +195,4 @@ class ParallelBuild(build_ext):
 
 compiled = {"ext_modules": extensions(), "setup_requires": list(BUILD_REQUIREMENTS)} if HOW in ("1", "quickly") else {}
 # setuptools leaves a script with this name out of the package.
-setup(script_name="setup.py", cmdclass={"build_ext": ParallelBuild}, **metadata(), **compiled)
+setup(script_name="setup.py", packages=packages(), cmdclass={"build_ext": ParallelBuild}, **metadata(), **compiled)

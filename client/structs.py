@@ -1,4 +1,4 @@
-"""The plain values that the client takes and returns, with kafka-python's names and fields."""
+"""The plain values that the client takes and returns, with kafka-python's names and fields. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A broker as the metadata describe it: its id, its addresses, and whether it may lead (KIP-631)."""
+"""A broker as the metadata describe it: its id, its addresses, and whether it may lead (KIP-631). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Subscriptions to the metrics of clients (resource type 16, KIP-714): their keys, and how these are checked.
+"""Subscriptions to the metrics of clients (resource type 16, KIP-714): their keys, and how these are checked. Pure.
 
 They are only stored, as by a Kafka without a plug-in that receives metrics: no client is asked for any.
 

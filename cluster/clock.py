@@ -1,4 +1,4 @@
-"""The clock as an argument: code that needs the time gets one of these, so that a test can control it."""
+"""The clock as an argument: code that needs the time gets one of these, so that a test can control it. Pure."""
 
 from __future__ import annotations
 

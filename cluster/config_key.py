@@ -1,4 +1,4 @@
-"""One configuration key, and the parsers for its values.
+"""One configuration key, and the parsers for its values. Pure.
 
 The messages are part of what controllers decide, which must stay the same in later versions.
 """

@@ -1,4 +1,4 @@
-"""What changed from one image to the next, and what that means for one broker.
+"""What changed from one image to the next, and what that means for one broker. Pure.
 
 Both images share the objects of unchanged topics (`image.py`), so only changed topics are examined.
 """

@@ -1,4 +1,5 @@
 """The settings of single groups (resource type 32): Kafka's keys with their validation, and a group's typed settings.
+Pure.
 
 A value comes from the group, else from the broker's key of the same name with `group.` in front, else from the default
 here. Brokers also set limits for groups. They refuse a value beyond theirs, and use the nearest one if it is stored all

@@ -1,4 +1,4 @@
-"""The metadata of the whole cluster at one offset of the metadata log, immutable.
+"""The metadata of the whole cluster at one offset of the metadata log, immutable. Pure.
 
 `replay` makes the next image from records. Everything unchanged is shared with the previous image, as the same objects,
 so that finding changes (`delta.py`) only compares identities. Mappings keep the order of the records that made them:

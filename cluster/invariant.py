@@ -1,4 +1,4 @@
-"""Checks for bugs: if an invariant does not hold, no later state can be trusted, and the process must stop."""
+"""Checks for bugs: if an invariant does not hold, no later state can be trusted, and the process must stop. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is wrong on one node. Whoever sees damage, or has to wait, says so here and nowhere else.
+"""What is wrong on one node. Whoever sees damage, or has to wait, says so here and nowhere else. Pure.
 
 The status, the console, the metrics and the alerts all read this list (rule 44). It is kept in memory only: a problem
 that outlasts a restart must be reported again.

@@ -1,4 +1,4 @@
-"""Makes metadata records from plain values. Only this module knows how a record encodes "none".
+"""Makes metadata records from plain values. Only this module knows how a record encodes "none". Pure.
 
 Brokers and partitions make their own records (`to_record`); the smaller ones are here.
 """

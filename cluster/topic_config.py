@@ -1,4 +1,5 @@
 """Topic configuration: every key with its type, default, validation and description, and a topic's typed settings.
+Pure.
 
 The keys are Kafka's; those that have no effect in Klamm are in `topic_tuning.py`. Each key has a broker-level synonym
 (Kafka's `log.*` names) that sets the cluster-wide default. A value comes from the first of these that has one: the

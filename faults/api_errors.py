@@ -1,4 +1,4 @@
-"""The APIs that a fault can be aimed at, and the errors that Apache Kafka gives for each of them.
+"""The APIs that a fault can be aimed at, and the errors that Apache Kafka gives for each of them. Pure.
 
 The lists follow the documentation of Kafka's response classes and the code of its broker. A client need not handle an
 error that is not in them, so a test that injects one would prove nothing.

@@ -1,4 +1,4 @@
-"""A fault as a value: which requests it is aimed at, and what happens to them."""
+"""A fault as a value: which requests it is aimed at, and what happens to them. Pure."""
 
 from __future__ import annotations
 

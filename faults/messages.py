@@ -1,4 +1,4 @@
-"""The messages between a broker and the control server: one JSON array a line, whose first element is the kind.
+"""The messages between a broker and the control server: one JSON array a line, whose first element is the kind. Pure.
 
     broker to server                             server to broker
     hello   broker id, pid                       call  number, command, arguments

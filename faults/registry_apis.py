@@ -1,4 +1,6 @@
-"""The requests to a schema registry that a fault can be aimed at. Its API has only paths, so the names are Klamm's."""
+"""The requests to a schema registry that a fault can be aimed at. Its API has only paths, so the names are Klamm's.
+Pure.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A request that a broker of a test cluster has seen, and what became of it. It holds no record and no password."""
+"""A request that a broker of a test cluster has seen, and what became of it. It holds no records or passwords. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
 """The one table of errors: for each code its number and name in Kafka, the exception, the gRPC status and a message.
+Pure.
 
 An error that the protocol foresees is a value, `ErrorCode`. What is raised to a user of the SDK is a `KafkaError`:
 

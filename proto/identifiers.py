@@ -1,4 +1,4 @@
-"""Distinct types for ids, offsets and epochs, so that one is not mistaken for another.
+"""Distinct types for ids, offsets and epochs, so that one is not mistaken for another. Pure.
 
 Only the wire uses -1 or "" for "none"; inside it is None, and the code that reads and writes messages translates.
 """

@@ -1,4 +1,4 @@
-"""What pytest's configuration and the mark `klamm` say about the clusters of a session. Pure."""
+"""What pytest's configuration and the mark `klamm` say about the clusters of a session."""
 
 from __future__ import annotations
 

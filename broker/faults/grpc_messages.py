@@ -1,4 +1,4 @@
-"""Reads and changes the messages of the gRPC service Broker, so that its calls can be recorded and refused. Pure.
+"""Reads and changes the messages of the gRPC service Broker, so that its calls can be recorded and refused.
 
 A call has the name of the Kafka request that does the same. Most messages have one flat list of entries: partitions,
 topics, groups or other resources. A response lists the same as its request, with an error for each.

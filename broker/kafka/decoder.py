@@ -1,4 +1,4 @@
-"""Decodes requests into the dataclasses that kio generated from Kafka's schemas.
+"""Decodes requests into the dataclasses that kio generated from Kafka's schemas. Pure.
 
 The decoder for a message in one version is built on first use. kio's own decoder is not used, because it trusts the
 counts that it reads: it allocates memory for as many elements as an array claims to have, so that eight bytes can end

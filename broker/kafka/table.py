@@ -1,4 +1,4 @@
-"""The table of APIs: key, name, supported versions and handler. The ApiVersions response is made from it.
+"""The table of APIs: key, name, supported versions and handler. The ApiVersions response is made from it. Pure.
 
 Each API has a handler: the function `handle(request, context)` in the module named after the API. It takes kio's
 request and returns kio's response, or an awaitable of it. The module is imported at the API's first request.

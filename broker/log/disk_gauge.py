@@ -1,4 +1,4 @@
-"""How full the broker's disk is, and who may still write to it. Pure.
+"""How full the broker's disk is, and who may still write to it.
 
 Replicas fill up together, so a full disk is not left to the first write that fails. The broker refuses records of
 clients while some space is left. Metadata, committed offsets, compaction and retention need that space, also to make

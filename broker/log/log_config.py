@@ -1,4 +1,4 @@
-"""The part of a topic's configuration that its logs need."""
+"""The part of a topic's configuration that its logs need. Pure."""
 
 from __future__ import annotations
 

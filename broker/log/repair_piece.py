@@ -1,4 +1,4 @@
-"""The checks that a replica makes on another one's batches before it puts them in place of damaged ones. Pure.
+"""The checks that a replica makes on another one's batches before it puts them in place of damaged ones.
 
 Two logs that have the same leader epoch at an offset are the same up to there (rule 2). So a batch is right if this log
 knows its epoch at its offset. If the other log agrees with this one after the range, all its batches in the range are

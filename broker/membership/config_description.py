@@ -1,4 +1,5 @@
 """Describes settings from the metadata image: each with its value, the source of that value, and its documentation.
+Pure.
 
 A setting has several sources: the topic or group, this broker's dynamic settings, the cluster-wide ones, the broker's
 file, and the default. The first of them that has a value wins, and all are listed as synonyms (KIP-226).

@@ -1,4 +1,4 @@
-"""A setting as DescribeConfigs tells it: its value, where that comes from, and what it hides."""
+"""A setting as DescribeConfigs tells it: its value, where that comes from, and what it hides. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the transactional ids in one partition of __transaction_state."""
+"""Reads the transactional ids in one partition of __transaction_state. Pure."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """The final checks of the failover demo, as pure functions: acknowledged records must exist, and replicas must be
-equal.
+equal. Pure.
 
 Every record has a number, which is part of its value: `<number> TAB <line>`. The numbers grow in the order in which the
 records of a key were sent.

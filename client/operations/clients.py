@@ -1,4 +1,4 @@
-"""Connected clients: the connections that look alike, taken together. Pure."""
+"""Connected clients: the connections that look alike, taken together."""
 
 from __future__ import annotations
 

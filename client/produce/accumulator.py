@@ -1,4 +1,4 @@
-"""The records that wait to be sent: one queue of batches per partition, and the memory that they use together.
+"""The records that wait to be sent: one queue of batches per partition, and the memory that they use together. Pure.
 
 A batch can be sent when it has `batch_size` bytes or has waited for `linger_ms`. Until it is sent, it accepts more
 records, up to GROWTH times `batch_size`. If a partition has a backlog, larger batches do not add any delay, and are

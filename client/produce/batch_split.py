@@ -1,4 +1,4 @@
-"""Splits a batch that is too large for a broker into two halves with the same records in the same order."""
+"""Splits a batch that is too large for a broker into two halves with the same records in the same order. Pure."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """The batches that a producer has for one partition: order, sequence numbers and retries (rules 16 and 17 on the client
-side).
+side). Pure.
 
 A batch moves from waiting to in flight, and then to acknowledged, failed, or back to waiting. Retries keep the order:
 if a batch must be sent again, nothing else is sent until all responses have arrived (draining). Then all batches are

@@ -1,4 +1,4 @@
-"""A batch of records on its way from a producer to a partition, and its listeners.
+"""A batch of records on its way from a producer to a partition, and its listeners. Pure.
 
 The states of a batch: open (accepts records), closed (built, then queued or in flight, perhaps several times), and
 finally done (acknowledged or failed) or split (replaced by smaller batches, because it was too large for the broker).

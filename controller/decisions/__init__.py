@@ -1,1 +1,1 @@
-"""The decisions of the active controller, pure: commands in, metadata records out."""
+"""The decisions of the active controller: commands in, metadata records out. Pure."""

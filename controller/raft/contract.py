@@ -1,4 +1,4 @@
-"""The interface of the metadata quorum: its roles, errors and settings, and what it needs from others.
+"""The interface of the metadata quorum: its roles, errors and settings, and what it needs from others. Pure.
 
 Committed commands are applied to a `StateMachine`; a `RaftTransport` carries messages. Both are passed to `RaftNode`
 (node.py), which knows neither the controller's state nor gRPC.

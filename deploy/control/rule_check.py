@@ -1,4 +1,4 @@
-"""Refuses faults and filters that cannot be meant, with a message that says what to write instead. Pure."""
+"""Refuses faults and filters that cannot be meant, with a message that says what to write instead."""
 
 from __future__ import annotations
 

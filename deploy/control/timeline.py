@@ -1,4 +1,4 @@
-"""The requests seen as a few lines that a person can read, and the reason why a fault has not fired. Pure."""
+"""The requests seen as a few lines that a person can read, and the reason why a fault has not fired."""
 
 from __future__ import annotations
 

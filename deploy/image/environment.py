@@ -10,8 +10,6 @@ added: listeners on all interfaces, and for each of them an address that clients
 The names that Klamm does not share with Kafka are translated later, as in every `server.properties`
 (cluster/settings/kafka_properties.py). Here are only those that exist in images alone;
 `other_images.py` has those of further images.
-
-Pure: a mapping in, a text out.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The names that Bitnami's, Debezium's and older images have for what Apache Kafka's image calls otherwise. Pure."""
+"""The names that Bitnami's, Debezium's and older images have for what Apache Kafka's image calls otherwise."""
 
 from __future__ import annotations
 

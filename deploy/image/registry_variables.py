@@ -2,8 +2,6 @@
 
 Each setting is `SCHEMA_REGISTRY_` and its name in capitals. One that Klamm does not have is logged, unless the
 registry would be less protected without it: then it does not start.
-
-Pure: a mapping in, properties out.
 """
 
 from __future__ import annotations

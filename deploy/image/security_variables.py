@@ -1,4 +1,4 @@
-"""The variables for TLS and SASL that are no settings of Kafka, but belong to one of its images. Pure.
+"""The variables for TLS and SASL that are no settings of Kafka, but belong to one of its images.
 
     Apache, Confluent   KAFKA_SSL_*_FILENAME and KAFKA_SSL_*_CREDENTIALS name files in /etc/kafka/secrets
     all of them         KAFKA_OPTS names the JAAS file

@@ -4,7 +4,6 @@ A single such broker becomes its own controller. Several must not, because each 
 of them is told where the others are. If their host names are numbered, they can find each other (`neighbours.py`).
 Otherwise a broker is refused if anything shows that it is not the only or the first one.
 
-Pure.
 """
 
 from __future__ import annotations

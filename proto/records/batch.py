@@ -1,4 +1,4 @@
-"""Kafka's record batch, format v2: its header, the broker's checks, and iteration over the batches in a buffer.
+"""Kafka's record batch, format v2: its header, the broker's checks, and iteration over the batches in a buffer. Pure.
 
 A broker reads and patches headers, and keeps the bytes of the records. Base offset and
 partition leader epoch come before the CRC, so a leader can set them without a new CRC. The layout is Kafka's

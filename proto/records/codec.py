@@ -1,4 +1,4 @@
-"""Builds and reads record batches, with aiokafka's compiled codec and the compressors.
+"""Builds and reads record batches, with aiokafka's compiled codec and the compressors. Pure.
 
 The codec writes and reads some millions of records per second, ten times as many as pure Python. This module does two
 things itself. It compresses, because the codec uses the slowest levels of gzip and lz4. And it sets the producer's id,

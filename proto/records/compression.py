@@ -1,4 +1,4 @@
-"""Decompresses the records of a batch, with a limit on the memory that they take.
+"""Decompresses the records of a batch, with a limit on the memory that they take. Pure.
 
 Brokers decompress bytes from any client, for example for compacted topics, and a megabyte can expand to gigabytes. The
 compressors are imported on first use, so that a broker that never needs them saves their memory.

@@ -1,4 +1,4 @@
-"""Compares two versions of a file. Pure.
+"""Compares two versions of a file.
 
 A change is incompatible where Confluent's registry refuses it. All else that can lose or change a value is a hazard.
 """

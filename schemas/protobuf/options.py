@@ -1,4 +1,4 @@
-"""Prints standard and custom options as source text. Pure."""
+"""Prints standard and custom options as source text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Prints a descriptor as source text without comments, in the layout that Confluent's registry serves. Pure.
+"""Prints a descriptor as source text without comments, in the layout that Confluent's registry serves.
 
 Fields come before oneofs, and messages before enums. Every message keeps its index, by which records name it.
 """

@@ -1,4 +1,4 @@
-"""Turns records into Protobuf's JSON mapping and back, with the field names of the .proto file. Pure."""
+"""Turns records into Protobuf's JSON mapping and back, with the field names of the .proto file."""
 
 from __future__ import annotations
 

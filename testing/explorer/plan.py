@@ -1,4 +1,4 @@
-"""Which faults to try, and in which order. Pure.
+"""Which faults to try, and in which order.
 
 Only faults that a correct program must survive are here. A group's errors are never made up: a client that is told of a
 rebalance that does not happen waits for it. So members are really evicted, and groups really rebalance.

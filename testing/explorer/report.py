@@ -1,4 +1,4 @@
-"""What an exploration tells its user. Pure."""
+"""What an exploration tells its user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""pyproject.toml lists every package of the source tree: a missing one would be missing from the wheel."""
+"""The wheel and the container image contain all of the package."""
 
 from __future__ import annotations
 
@@ -11,13 +11,10 @@ ROOT = Path(__file__).resolve().parents[2]
 IN_THE_ROOT = {"__init__.py", "setup.py"}
 
 
-def test_every_package_is_listed() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    found = {"klamm"}
-    for folder in PACKAGES:
-        for init in (ROOT / folder).rglob("__init__.py"):
-            found.add(".".join(("klamm", *init.parent.relative_to(ROOT).parts)))
-    assert set(settings["tool"]["setuptools"]["packages"]) == found
+def test_every_folder_with_source_code_is_a_package() -> None:
+    """Otherwise it would work in an editable install, and be missing from the wheel."""
+    folders = {path.parent for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
+    assert {folder for folder in folders if not (folder / "__init__.py").exists()} == {ROOT / "deploy" / "release"}
 
 
 def test_the_root_holds_no_python_but_its_init_and_what_builds_it() -> None:

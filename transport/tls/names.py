@@ -1,4 +1,4 @@
-"""The names in a certificate: its subject, written as Apache Kafka writes it, and its alternative names."""
+"""The names in a certificate: its subject, written as Apache Kafka writes it, and its alternative names. Pure."""
 
 from __future__ import annotations
 

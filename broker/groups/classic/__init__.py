@@ -1,1 +1,1 @@
-"""Groups of the classic protocol: members, joins and rebalances."""
+"""Groups of the classic protocol: members, joins and rebalances. Pure."""

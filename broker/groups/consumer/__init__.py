@@ -1,1 +1,1 @@
-"""Groups of the consumer protocol (KIP-848): heartbeats in, assignments out."""
+"""Groups of the consumer protocol (KIP-848): heartbeats in, assignments out. Pure."""

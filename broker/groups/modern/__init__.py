@@ -1,1 +1,1 @@
-"""The parts shared by groups whose members only send heartbeats while the broker assigns (KIP-848)."""
+"""The parts shared by groups whose members only send heartbeats while the broker assigns (KIP-848). Pure."""

@@ -1,1 +1,1 @@
-"""Streams groups (KIP-1071): the broker knows the topology of a Kafka Streams application, and assigns its tasks."""
+"""Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application. Pure."""

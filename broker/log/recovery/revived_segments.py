@@ -1,4 +1,4 @@
-"""Notices at a start that old files were copied over a compacted log (rule 41). Pure.
+"""Notices at a start that old files were copied over a compacted log (rule 41).
 
 Such a log has an old front and a current rest, so it may have records whose tombstones or markers are gone.
 

@@ -1,4 +1,4 @@
-"""Decides if the records of a produced batch are valid for its topic, like Kafka's LogValidator.
+"""Decides if the records of a produced batch are valid for its topic, like Kafka's LogValidator. Pure.
 
 `proto/records/check.py` has read them before. Its results are enough for valid batches. Only if something is wrong are
 the records read again, to tell the producer which of them are at fault (KIP-467).

@@ -1,4 +1,4 @@
-"""Recompresses batches whose codec is not the topic's `compression.type`.
+"""Recompresses batches whose codec is not the topic's `compression.type`. Pure.
 
 By default that setting is "producer", and the leader keeps the producer's bytes unchanged. Recompression does not
 decode the records, and keeps offsets, timestamps and sequences.

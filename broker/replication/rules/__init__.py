@@ -1,1 +1,1 @@
-"""The rules of replication, pure: leader, follower, ISR, high watermark."""
+"""The rules of replication: leader, follower, ISR, high watermark. Pure."""

@@ -4,7 +4,7 @@ Partitions are independent: an error delays only its own. Each response is check
 as it was when it sent its position (rule 11); the replica itself does that (`rules/follower.py`).
 
 If the quota for copying is exceeded (KIP-73), the next position of a throttled partition asks for no records, and a
-later one does. The leader ignores that for replicas that are in sync. Pure.
+later one does. The leader ignores that for replicas that are in sync.
 """
 
 from __future__ import annotations

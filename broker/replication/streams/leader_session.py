@@ -14,7 +14,7 @@ Bounded: positions hold no records, there are few for partitions that this broke
 log only when the stream takes the next message.
 
 While the quota for copying is exceeded (KIP-73), replicas of throttled partitions that are not in sync get no records.
-Their positions rest, and are answered only for other reasons. Pure.
+Their positions rest, and are answered only for other reasons.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Says what clients cannot do in a cluster now, and which nodes must come back. Pure.
+"""Says what clients cannot do in a cluster now, and which nodes must come back.
 
 Unlike `ClusterStatus.problems`, it is silent about failures that clients do not notice.
 """

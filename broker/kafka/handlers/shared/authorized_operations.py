@@ -1,4 +1,4 @@
-"""The bit fields of authorized operations (KIP-430): what the client that asks may do with a resource."""
+"""The bit fields of authorized operations (KIP-430): what the client that asks may do with a resource. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Constants of client telemetry (KIP-714). The broker requests no metrics, and keeps no state for clients."""
+"""Constants of client telemetry (KIP-714). The broker requests no metrics, and keeps no state for clients. Pure."""
 
 from __future__ import annotations
 

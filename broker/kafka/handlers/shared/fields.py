@@ -1,4 +1,4 @@
-"""Converts between kio's fields and our types: milliseconds, optional ids, and the values that stand for "none"."""
+"""Converts between kio's fields and our types: milliseconds, optional ids, and the values for "none". Pure."""
 
 from __future__ import annotations
 

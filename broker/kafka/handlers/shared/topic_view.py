@@ -1,4 +1,4 @@
-"""Topics and brokers as clients of the Kafka listener see them. Shared by Metadata and similar APIs.
+"""Topics and brokers as clients of the Kafka listener see them. Shared by Metadata and similar APIs. Pure.
 
 Clients see only the endpoints that brokers have under the name of the client's own listener. A broker that has none, or
 that is fenced, is hidden from them, and its replicas count as offline.
