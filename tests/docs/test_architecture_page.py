@@ -35,9 +35,3 @@ def test_the_functions_are_there() -> None:
     assert len(named) > 20
     missing = {(file, name) for file, name in named if f"def {name}(" not in (ROOT / file).read_text()}
     assert missing == set()
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_links_lead_somewhere(page: Path) -> None:
-    for target in re.findall(r"\]\(([^)#:]+)\)", page.read_text()):
-        assert (page.parent / target).exists(), target

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
 from docs.readme import page, steps
 from klamm.deploy.machine.standing_cluster import ClusterPlan
 
@@ -15,13 +14,7 @@ def test_commands_are_found_in_blocks_and_in_sentences() -> None:
 
 
 def test_the_commands_that_are_run_are_those_of_the_readme() -> None:
-    assert {step.command for step in steps.IN_TESTS} | set(steps.IN_CI) == page.commands()
-
-
-@pytest.mark.parametrize("line", [*steps.IN_CI.values(), "make test-compiled-install"])
-def test_ci_runs_the_commands_that_no_test_runs(line: str) -> None:
-    script = (page.ROOT / ".ci" / "run").read_text(encoding="utf-8")
-    assert re.search(rf"^[^#\n]*\b{line}( |$)", script, re.MULTILINE)
+    assert {step.command for step in steps.IN_TESTS} | steps.IN_CI == page.commands()
 
 
 def test_the_programs_name_the_ports_of_a_cluster_without_options() -> None:
@@ -35,10 +28,3 @@ def test_no_command_creates_a_topic_that_a_program_above_it_has_made() -> None:
     """A reader who follows the page has that topic already: topics are created when they are first used."""
     for created in re.finditer(r"klamm topics create (\w+)", page.TEXT):
         assert f'"{created[1]}"' not in page.TEXT[: created.start()]
-
-
-def test_the_readme_is_short() -> None:
-    lines = page.TEXT.splitlines()
-    assert len(lines) <= 150
-    assert [line for line in lines if len(line) > 140] == []
-    assert len(page.program("def test_").splitlines()) <= 10

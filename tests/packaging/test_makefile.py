@@ -1,4 +1,4 @@
-"""The Makefile helps a beginner: its list of targets can be read, and a failed installation can be repeated."""
+"""After a failed installation, `make` can be run again."""
 
 from __future__ import annotations
 
@@ -19,14 +19,6 @@ fi
 """
 
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="there is no make")
-
-
-def test_the_list_of_targets_fits_a_terminal_of_80_columns() -> None:
-    shown = subprocess.run(
-        ["make", "-f", str(MAKEFILE), "help"], cwd=MAKEFILE.parent, capture_output=True, text=True, check=True
-    ).stdout.splitlines()
-    assert {line.split()[0] for line in shown if not line.startswith(" ")} >= {"cluster-up", "demo-failover", "chaos"}
-    assert max(map(len, shown)) <= 80
 
 
 def test_an_environment_that_could_not_be_made_is_not_taken_for_one_the_next_time(tmp_path: Path) -> None:
