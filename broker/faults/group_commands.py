@@ -5,18 +5,14 @@ The kit asks all brokers. Each returns None unless it coordinates the group, and
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ...cluster.process.deferred_import import importable_later
 from ...proto.errors import ErrorCode
+from ..groups.classic_lookup import group_with_members
 from ..groups.coordinator import GroupCoordinator
+from ..groups.group import Rebalances
 from ..groups.group_request import LeaveRequest, LeavingMember
-
-if TYPE_CHECKING:
-    from ..groups import serving
-    from ..groups.shard import GroupShard
-else:
-    serving = importable_later("klamm.broker.groups.serving")
+from ..groups.shard import GroupShard
 
 
 class GroupCommands:
@@ -45,7 +41,7 @@ class GroupCommands:
         if isinstance(shard, ErrorCode):
             return None
         clients = _clients(shard, group_id)
-        if clients and isinstance(group := (entry := shard.entries[group_id]).machine, serving.Rebalances):
+        if clients and isinstance(group := (entry := shard.entries[group_id]).machine, Rebalances):
             shard.carry_out(entry, group, group.force_rebalance(shard.clock.monotonic_ms()))
             if await shard.committed_through(entry.last_end_offset):
                 return None
@@ -54,6 +50,6 @@ class GroupCommands:
 
 def _clients(shard: GroupShard, group_id: str) -> dict[str, str]:
     """The client id of each member, by member id."""
-    found = serving.group_with_members(shard, group_id)
+    found = group_with_members(shard, group_id)
     members = [] if found is None else found[1].member_timeouts(shard.clock.monotonic_ms())
     return {each.member_id: each.client_id for each in members if each.client_id is not None}

@@ -13,12 +13,11 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.features import GROUP_FEATURES_ARE_OFF, has_share_groups
 from ...cluster.image import MetadataImage
-from ...cluster.process.deferred_import import importable_later
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
@@ -27,9 +26,20 @@ from ..coordination.keys import fits
 from ..coordination.metadata_refresh import MetadataRefresh
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import Submit
+from ..shares.state_requests import AskBroker
+from ..shares.stored_state import EncodedWrite
+from . import streams_lookup
 from .ask_each import ask_each
+from .classic.join import check_join
+from .classic_lookup import group_of_member, group_to_join, group_with_members
 from .commit_topics import CommitTopics
+from .committed_offsets import OffsetsOfGroup
+from .consumer_lookup import group_for_heartbeat
+from .group import Group
 from .group_config import GroupConfig
+from .group_factory import GroupFactory
+from .group_listing import describe_consumer_group, describe_group, list_shard
+from .group_loaders import GROUP_LOADERS, NewGroupLoader
 from .group_request import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResult,
@@ -51,22 +61,19 @@ from .group_request import (
     TransactionOffsetCommitRequest,
 )
 from .group_settings import SettingsOfGroups
+from .modern.succession import IsConnected
+from .modern.topics_view import ImageTopics
+from .offset_removal import OffsetRemoval
+from .offsets import ShardOffsets
 from .offsets_topic import offsets_topic_config
+from .shard import GroupContext, GroupShard
+from .share.offset_admin import OffsetAdmin
+from .share.partition_leaders import PartitionLeaders
+from .share.state_keeper import StateKeeper, follow_topics
+from .share_lookup import describe_share_group, share_heartbeat
 from .share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHeartbeatResult
-
-if TYPE_CHECKING:
-    from ..shares.state_requests import AskBroker
-    from ..shares.stored_state import EncodedWrite
-    from . import serving, streams_lookup
-    from .committed_offsets import OffsetsOfGroup
-    from .group import Group
-    from .group_loaders import NewGroupLoader
-    from .modern.succession import IsConnected
-    from .shard import GroupContext, GroupShard
-    from .streams.request import DescribedStreamsGroup, StreamsHeartbeatRequest, StreamsHeartbeatResult
-else:
-    serving = importable_later(f"{__package__}.serving")
-    streams_lookup = importable_later(f"{__package__}.streams_lookup")
+from .streams.request import DescribedStreamsGroup, StreamsHeartbeatRequest, StreamsHeartbeatResult
+from .transaction_offsets import TransactionOffsets
 
 logger = logging.getLogger(__name__)
 
@@ -86,10 +93,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         clock: Clock,
         on_fatal: Callable[[Exception], None],
         is_connected: IsConnected,
-        loaders: Sequence[NewGroupLoader] | None = None,
+        loaders: Sequence[NewGroupLoader] = GROUP_LOADERS,
         ask_broker: AskBroker | None = None,
     ) -> None:
-        """Without `loaders`, it has those of `GROUP_LOADERS`. Share groups reach leaders through `ask_broker`."""
+        """Share groups reach the leaders of partitions through `ask_broker`."""
         super().__init__(
             broker_id=broker_id,
             topic=offsets_topic_config(config),
@@ -103,29 +110,18 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         self.settings: Final = SettingsOfGroups(config, lambda: self._image)
         self._refresh = MetadataRefresh(lambda: self._image, submit)
         self._commit_topics = CommitTopics(clock, lambda: self._image, self._refresh)
-        self._clock = clock
-        self._is_connected = is_connected
-        self._loaders = loaders
         self._ask_broker = ask_broker
         self._expiry_due = asyncio.Event()
-        self._has_context = False
-
-    @cached_property
-    def _context(self) -> GroupContext:
-        """Made for the first shard."""
-        config, self._has_context = self._config, True
-        return serving.GroupContext(
-            clock=self._clock,
+        self._context = GroupContext(
+            clock=clock,
             timer=self._timer,
             guard=self._guard,
             append_timeout_ms=config.offsets_commit_timeout_ms,
             read_bytes=config.offsets_load_buffer_size,
             config=config,
-            factory=serving.GroupFactory(
-                config, self._clock, serving.ImageTopics(self._image), self._is_connected, self.settings
-            ),
-            loaders=serving.GROUP_LOADERS if self._loaders is None else self._loaders,
-            follow_topics=serving.follow_topics,
+            factory=GroupFactory(config, clock, ImageTopics(self._image), is_connected, self.settings),
+            loaders=loaders,
+            follow_topics=follow_topics,
             expiry_due=self._expiry_due,
         )
 
@@ -141,17 +137,16 @@ class GroupCoordinator(Coordinator["GroupShard"]):
                     await due.wait()
             due.clear()
             for shard in tuple(self._shards.values()):
-                await serving.OffsetRemoval(shard).expire()
+                await OffsetRemoval(shard).expire()
                 await asyncio.sleep(0)  # `expire` itself lets others run only if it takes long
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> GroupShard:
-        return serving.GroupShard(log, topic_id, self._context)
+        return GroupShard(log, topic_id, self._context)
 
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         """Shards whose log is suspended are told, too: it may come back in the same epoch, and nobody would tell the
         groups then."""
-        if self._has_context:
-            self._context.factory.topics = serving.ImageTopics(new)
+        self._context.factory.topics = ImageTopics(new)
         deleted = {topic.name for topic in old.topics.values() if topic.topic_id not in new.topic_names}
         self._commit_topics.deleted(deleted)
         for shard in self._active_shards():
@@ -173,13 +168,13 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         def refuse(error: ErrorCode) -> JoinResult:
             return JoinResult(error, member_id=request.member_id)
 
-        error = serving.check_join(request, self._config)
+        error = check_join(request, self._config)
         if error is not ErrorCode.NONE:
             return refuse(error)
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return refuse(shard)
-        found = serving.group_to_join(shard, request)
+        found = group_to_join(shard, request)
         if isinstance(found, ErrorCode):
             return refuse(found)
         entry, group = found
@@ -193,7 +188,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             # Consumers give up on COORDINATOR_LOAD_IN_PROGRESS here. The rebalance is lost anyway, as in Kafka.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
-        found = serving.group_of_member(shard, request.group_id)
+        found = group_of_member(shard, request.group_id)
         if found is None:
             return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
         entry, group = found
@@ -206,7 +201,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if isinstance(shard, ErrorCode):
             # While a group is loaded its members count as alive, as in Kafka: they need not know.
             return ErrorCode.NONE if shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else shard
-        found = serving.group_of_member(shard, request.group_id)
+        found = group_of_member(shard, request.group_id)
         if found is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
         entry, group = found
@@ -219,7 +214,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             return LeaveResult(shard)
-        found = serving.group_with_members(shard, request.group_id)
+        found = group_with_members(shard, request.group_id)
         if found is None:
             unknown = tuple((member, ErrorCode.UNKNOWN_MEMBER_ID) for member in request.members)
             return LeaveResult(ErrorCode.NONE, unknown)
@@ -235,7 +230,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
-        found = serving.group_for_heartbeat(shard, request)
+        found = group_for_heartbeat(shard, request)
         if isinstance(found, ConsumerGroupHeartbeatResult):
             return found
         entry, group, before = found
@@ -249,19 +244,19 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- share groups (KIP-932) ---
 
     @cached_property
-    def share_state(self) -> serving.StateKeeper:
+    def share_state(self) -> StateKeeper:
         """What the leaders of share partitions may ask."""
-        leaders = serving.PartitionLeaders(lambda: self._image, self._ask_broker)
-        return serving.StateKeeper(self._shard_of_group, leaders, self._refresh)
+        leaders = PartitionLeaders(lambda: self._image, self._ask_broker)
+        return StateKeeper(self._shard_of_group, leaders, self._refresh)
 
     def write_share_state(self, group_id: str, writes: Sequence[EncodedWrite]) -> Awaitable[list[ErrorCode]]:
         """See `StateKeeper.write`."""
         return self.share_state.write(group_id, writes)
 
     @cached_property
-    def share_offsets(self) -> serving.OffsetAdmin:
+    def share_offsets(self) -> OffsetAdmin:
         """What operators may ask about these partitions."""
-        return serving.OffsetAdmin(
+        return OffsetAdmin(
             self.share_state, self._shard_of_group, lambda: has_share_groups(self._image.metadata_version)
         )
 
@@ -275,7 +270,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ShareHeartbeatResult(shard, shard.message)
-        return await serving.share_heartbeat(shard, self.share_state, request)
+        return await share_heartbeat(shard, self.share_state, request)
 
     async def share_group_describe(self, group_ids: Sequence[str]) -> list[DescribedShareGroup]:
         async def describe(group_id: str) -> DescribedShareGroup:
@@ -284,7 +279,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             shard = self._shard_of_group(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedShareGroup(group_id, shard)
-            return await serving.describe_share_group(shard, group_id)
+            return await describe_share_group(shard, group_id)
 
         return await ask_each(group_ids, describe)
 
@@ -300,7 +295,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
         """The empty group id is allowed, as ever."""
-        return await self._commit(request, self._shard, lambda shard, left: serving.ShardOffsets(shard).commit(left))
+        return await self._commit(request, self._shard, lambda shard, left: ShardOffsets(shard).commit(left))
 
     async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         """The offsets count once the producer's transaction is committed."""
@@ -310,7 +305,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await self._commit(
             offsets,
             self._shard_of_group,
-            lambda shard, left: serving.TransactionOffsets(shard).commit(replace(request, offsets=left)),
+            lambda shard, left: TransactionOffsets(shard).commit(replace(request, offsets=left)),
         )
 
     async def _commit(
@@ -360,7 +355,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = None if self._down else self._shards.get(partition)
         if shard is None or shard.check() is not ErrorCode.NONE or leader_epoch not in (None, shard.log.leader_epoch):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return await serving.TransactionOffsets(shard).end(marker, transaction_version)
+        return await TransactionOffsets(shard).end(marker, transaction_version)
 
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """The answer is true at the moment of the request: a deposed coordinator might show older offsets than those
@@ -370,7 +365,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             return OffsetFetchResult(shard)
         if not await shard.log.still_leads() or self._shard(request.group_id) is not shard:
             return OffsetFetchResult(ErrorCode.NOT_COORDINATOR)
-        return await serving.ShardOffsets(shard).fetch(request)
+        return await ShardOffsets(shard).fetch(request)
 
     async def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> OffsetDeleteResult:
         shard = self._shard_of_group(group_id)
@@ -378,7 +373,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             return OffsetDeleteResult(shard)
         unknown = [self._commit_topics.unknown(*each) for each in partitions]
         known = [TopicPartition(*each) for each, error in zip(partitions, unknown, strict=True) if not error]
-        result = await serving.OffsetRemoval(shard).delete(group_id, known)
+        result = await OffsetRemoval(shard).delete(group_id, known)
         if result.error is not ErrorCode.NONE:
             return result
         errors = iter(result.errors)
@@ -412,9 +407,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         wanted_states = {state.lower() for state in states}
         wanted_types = {kind.lower() for kind in types}
         shards = dict(self._shards)
-        results = await ask_each(
-            tuple(shards.values()), lambda shard: serving.list_shard(shard, wanted_states, wanted_types)
-        )
+        results = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
         groups: list[ListedGroup] = []
         for number, (error, listed) in zip(shards, results, strict=True):
             if error not in (ErrorCode.NONE, ErrorCode.NOT_COORDINATOR):
@@ -429,7 +422,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             shard = self._shard(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedGroup(group_id, shard)
-            return await serving.describe_group(shard, group_id)
+            return await describe_group(shard, group_id)
 
         return await ask_each(group_ids, describe)
 
@@ -438,7 +431,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             shard = self._shard_of_group(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedConsumerGroup(group_id, shard)
-            return await serving.describe_consumer_group(shard, group_id)
+            return await describe_consumer_group(shard, group_id)
 
         return await ask_each(group_ids, describe)
 

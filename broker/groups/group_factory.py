@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import uuid
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from ...cluster.clock import Clock
-from ...cluster.process.deferred_import import importable_later
 from .classic.group import ClassicGroup
 from .consumer.group import ConsumerGroup
 from .group_config import GroupConfig
@@ -18,11 +16,7 @@ from .modern.topics_view import TopicsView
 from .share.group import ShareGroup
 from .share.records import ShareGroupState
 from .share.stored_partitions import StoredPartitions
-
-if TYPE_CHECKING:
-    from .streams import group as streams_group
-else:
-    streams_group = importable_later(f"{__package__}.streams.group")
+from .streams.group import StreamsGroup
 
 
 def new_member_id(name: str) -> str:
@@ -83,9 +77,9 @@ class GroupFactory:
             is_connected=self.is_connected,
         )
 
-    def streams(self, group_id: str) -> streams_group.StreamsGroup:
+    def streams(self, group_id: str) -> StreamsGroup:
         """A streams group (KIP-1071) without members or topology."""
-        return streams_group.StreamsGroup(
+        return StreamsGroup(
             group_id,
             max_size=self.config.streams.max_size,
             settings=self.settings,

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from ...cluster.process.deferred_import import importable_later
 from ...proto.kafka_types import WireError
 from ..coordination.replay import LogRecord
 from .consumer import codec as consumer_codec
@@ -16,12 +15,8 @@ from .group_factory import GroupFactory
 from .records import STREAMS_KEY_VERSIONS, GroupMetadataKey, key_version, parse_key
 from .share.records import ShareGroupState, parse_record
 from .share.stored_partitions import StoredReplay
-
-if TYPE_CHECKING:
-    from .streams import codec as streams_codec
-    from .streams.group import StreamsGroup
-else:
-    streams_codec = importable_later(f"{__package__}.streams.codec")
+from .streams import codec as streams_codec
+from .streams.group import StreamsGroup
 
 logger = logging.getLogger(__name__)
 

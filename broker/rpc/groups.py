@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.process.deferred_import import importable_later
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (
@@ -24,6 +23,7 @@ from ...proto.identifiers import (
     ProducerId,
     optional_topic_id,
 )
+from ..access.streams_groups import ClientStreamsGroups
 from ..groups.ask_each import ask_each
 from ..groups.group_request import (
     GroupType,
@@ -44,11 +44,6 @@ from .clients import ServedParts
 from .errors import Context, check_count
 from .group_descriptions import classic_group, consumer_group, share_group, streams_group
 from .peer import attempt_of, client_host
-
-if TYPE_CHECKING:
-    from ..access import streams_groups
-else:
-    streams_groups = importable_later("klamm.broker.access.streams_groups")
 
 GROUPS_PER_REQUEST_MAX: Final = 10_000
 MEMBERS_PER_REQUEST_MAX: Final = 20_000
@@ -318,7 +313,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             for group in await client.groups.share_group_describe(shared)
         }
         if of_streams := [group.group_id for group in described if group.type is GroupType.STREAMS]:
-            groups = await streams_groups.ClientStreamsGroups(client).describe(of_streams)
+            groups = await ClientStreamsGroups(client).describe(of_streams)
             found |= {group.group_id: streams_group(group) for group in groups}
         return broker_pb2.DescribeGroupsResponse(
             groups=[found[group.group_id] if group.group_id in found else classic_group(group) for group in described]

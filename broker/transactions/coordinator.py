@@ -10,12 +10,10 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
-from ...cluster.process.deferred_import import importable_later
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
@@ -28,6 +26,7 @@ from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
 from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
+from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from .metadata import PRODUCER_EPOCH_MAX, STATE_TITLES
 from .producer_id_supply import ProducerIdSource, ProducerIdSupply
@@ -43,13 +42,7 @@ from .requests import (
     TransactionList,
     TransactionPartition,
 )
-
-if TYPE_CHECKING:
-    from . import serving
-    from .decisions import Request, Response
-    from .shard import TransactionShard, TransactionShardContext
-else:
-    serving = importable_later(f"{__package__}.serving")
+from .shard import TransactionShard, TransactionShardContext
 
 logger = logging.getLogger(__name__)
 
@@ -112,29 +105,22 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         self._older_brokers: set[BrokerId] = set()  # that the log has named
         self._supply = ProducerIdSupply(producer_ids)
         self._clock = clock
-        self._markers = markers
-        self._epoch_max = epoch_max
-
-    @cached_property
-    def _context(self) -> TransactionShardContext:
-        """Made for the first shard."""
-        clock, config = self._clock, self._config
-        return serving.TransactionShardContext(
+        self._context: TransactionShardContext = TransactionShardContext(
             clock=clock,
             timer=self._timer,
             guard=self._guard,
             append_timeout_ms=_APPEND_TIMEOUT_MS,
             read_bytes=config.load_buffer_size,
-            transactions=serving.TransactionContext(
+            transactions=TransactionContext(
                 wall_ms=clock.wall_ms,
                 is_clock_confirmed=lambda: confirmed_wall_ms(clock) is not None,
                 take_producer_id=self._supply.take,
-                epoch_max=self._epoch_max,
+                epoch_max=epoch_max,
                 expiration_ms=config.transactional_id_expiration_ms,
                 is_crowded=lambda: self._context.id_count > config.max_ids // 2,
                 disconnect_grace_ms=config.disconnect_grace_ms,
             ),
-            markers=self._markers,
+            markers=markers,
         )
 
     async def start(self) -> None:
@@ -142,7 +128,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         self._run_in_background(self._supply.run(), "producer-id-supply")
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
-        return serving.TransactionShard(log, topic_id, self._context)
+        return TransactionShard(log, topic_id, self._context)
 
     def _shard_of(self, transactional_id: str) -> TransactionShard | ErrorCode:
         return self._shard(transactional_id) if transactional_id else ErrorCode.INVALID_REQUEST
@@ -217,7 +203,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         """As `_ask`, with a new producer id at hand if the request may need one."""
         shard = self._shard_of(request.transactional_id)
         if isinstance(shard, ErrorCode):
-            return serving.refused(request, shard)
+            return refused(request, shard)
         entry = shard.entries.get(request.transactional_id)
         metadata = None if entry is None else entry.machine.metadata
         if metadata is None:
@@ -231,7 +217,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             except KafkaError as error:
                 # Kafka's clients ask again after this error, and may give up after others.
                 retry = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-                return serving.refused(request, retry if error.retriable else error.error_code)
+                return refused(request, retry if error.retriable else error.error_code)
         return await self._ask(request, may_be_new=may_be_new)
 
     async def _ask(
@@ -244,7 +230,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         transactional_id = request.transactional_id
         shard = self._shard_of(transactional_id)
         if isinstance(shard, ErrorCode):
-            return serving.refused(request, shard)
+            return refused(request, shard)
         has_room = self._context.id_count < self._config.max_ids
         if transactional_id in shard.entries or (may_be_new and has_room):
             entry = shard.entry_of(transactional_id)
@@ -253,7 +239,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 entry,
                 transaction,
                 lambda ticket, now_ms: transaction.ask(request, ticket, now_ms),
-                lambda error: serving.refused(request, error),
+                lambda error: refused(request, error),
             )
             if entry.last_end_offset != end_offset:
                 return result
@@ -263,10 +249,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             logger.warning(
                 "transactional_id_refused transactional_id=%r max_ids=%d", *(transactional_id, self._config.max_ids)
             )
-            result = serving.refused(request, ErrorCode.POLICY_VIOLATION)
+            result = refused(request, ErrorCode.POLICY_VIOLATION)
         else:
-            result = serving.refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
-        return result if await shard.log.still_leads() else serving.refused(request, ErrorCode.NOT_COORDINATOR)
+            result = refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+        return result if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)
 
     # --- partitions ---
 
@@ -337,7 +323,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 for (topic, partition), topic_id in zip(question.partitions, topic_ids, strict=True)
             ],
             verify_only=not question.adds,
-            client_version=serving.EPOCH_BUMPS if question.adds else 1,
+            client_version=EPOCH_BUMPS if question.adds else 1,
         )
         errors = await self.add_partitions(request, question.coordinator_epoch)
         return [_ERRORS_FOR_LEADERS.get(error, error) for error in errors]

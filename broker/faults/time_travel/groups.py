@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ....cluster.confirmed_clock import confirmed_wall_ms
-from ....cluster.process.deferred_import import importable_later
 from ....faults.seen_request import KIT_CLIENT_PREFIX
 from ...coordination.shard import ShardState
+from ...groups.classic.group import ClassicGroup
+from ...groups.classic_lookup import group_with_members
 from ...groups.coordinator import GroupCoordinator
+from ...groups.group import MemberTimeouts
 from ...groups.group_request import LeaveRequest, LeavingMember
+from ...groups.offset_removal import OffsetRemoval
+from ...groups.shard import GroupEntry, GroupShard
 from .advances import Advances, MemberKey
 from .clients import Clients
-
-if TYPE_CHECKING:
-    from ...groups import serving
-    from ...groups.group import MemberTimeouts
-    from ...groups.shard import GroupEntry, GroupShard
-else:
-    serving = importable_later("klamm.broker.groups.serving")
 
 
 class GroupAgeing:
@@ -58,7 +55,7 @@ class GroupAgeing:
                     passed_over.append(member.member_id)
             if overdue and (error := (await self._groups.leave(LeaveRequest(entry.key, tuple(overdue)))).error):
                 waiting.append(f"members of group {entry.key} cannot be removed: {error.name}")
-            if passed_over and isinstance(group := entry.machine, serving.ClassicGroup) and shard.holds(entry):
+            if passed_over and isinstance(group := entry.machine, ClassicGroup) and shard.holds(entry):
                 shard.carry_out(entry, group, group.go_on_without(passed_over, shard.clock.monotonic_ms()))
         return waiting
 
@@ -84,7 +81,7 @@ class GroupAgeing:
                 continue
             if confirmed_wall_ms(shard.clock) is None:
                 return ["no offset expires while the clock is in doubt"]
-            serving.OffsetRemoval(shard, self._advances.for_stored).expire_group(entry)
+            OffsetRemoval(shard, self._advances.for_stored).expire_group(entry)
             if error := await shard.committed_through(shard.log.log_end_offset()):
                 waiting.append(f"the expiry of the offsets of group {entry.key} is not replicated: {error.name}")
         return waiting
@@ -109,5 +106,5 @@ def _is_connected(member: MemberTimeouts) -> bool | None:
 
 
 def _timeouts(shard: GroupShard, entry: GroupEntry) -> list[MemberTimeouts]:
-    found = serving.group_with_members(shard, entry.key)
+    found = group_with_members(shard, entry.key)
     return [] if found is None else found[1].member_timeouts(shard.clock.monotonic_ms())

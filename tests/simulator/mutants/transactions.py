@@ -169,7 +169,7 @@ MUTANTS: Final = (
         rewrite(
             TransactionCoordinator,
             "_ask",
-            ("if await shard.log.still_leads() else serving.refused(request, ErrorCode.NOT_COORDINATOR)", ""),
+            ("if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)", ""),
         ),
     ),
     _mutant(
