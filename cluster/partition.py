@@ -35,14 +35,15 @@ class ElectionEvidence(NamedTuple):
     """What the controllers remember for the next election that compares logs (rule 37)."""
 
     last_known_elr: tuple[BrokerId, ...] = ()
-    """They would be in the ELR if they could vouch for their logs (KIP-966). Empty whenever the ISR is large enough."""
+    """They would be in the ELR if they had not restarted uncleanly (KIP-966). Empty whenever the ISR is large enough.
+    """
     eligible_since_offset: int = 0
     """A member of the ELR whose broker epoch is below this metadata offset has not restarted since it left the ISR."""
     uncommitted_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
     """It began with a comparison, and the ISR has been too small ever since: no record from it on is committed."""
     is_deposed: bool = False
     """The last leader was deposed, and only a comparison elects the next one."""
-    is_unvouched: bool = False
+    is_unconfirmed: bool = False
     """No replica was presumed whole when the `uncompared_replicas` were passed over, or they have disproved it."""
     complete_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
     """The leader of this epoch was presumed whole then. If it was, no other replica has further records of it."""
@@ -131,7 +132,7 @@ class PartitionImage:
 
     def may_be_last_copy(self, replica: BrokerId) -> bool:
         """False if another replica leads, and is known to have all committed records of this one."""
-        is_unsettled = replica in self.uncompared_replicas and self.evidence.is_unvouched
+        is_unsettled = replica in self.uncompared_replicas and self.evidence.is_unconfirmed
         return self.leader in (None, replica) or replica in self.conflicting_replicas or is_unsettled
 
     def __str__(self) -> str:
@@ -206,7 +207,7 @@ class PartitionImage:
         elections.eligible_since_offset = self.evidence.eligible_since_offset
         elections.uncommitted_leader_epoch = self.evidence.uncommitted_leader_epoch
         elections.deposed = self.evidence.is_deposed
-        elections.unvouched = self.evidence.is_unvouched
+        elections.unconfirmed = self.evidence.is_unconfirmed
         if self.evidence.complete_leader_epoch != NO_LEADER_EPOCH:
             elections.complete_leader_epoch = self.evidence.complete_leader_epoch
 
@@ -255,7 +256,7 @@ def _evidence_of(message: metadata_pb2.ElectionState) -> ElectionEvidence:
         message.eligible_since_offset,
         LeaderEpoch(message.uncommitted_leader_epoch),
         message.deposed,
-        message.unvouched,
+        message.unconfirmed,
         LeaderEpoch(message.complete_leader_epoch) if message.HasField("complete_leader_epoch") else NO_LEADER_EPOCH,
     )
 

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 from ..client import AsyncAdmin
 from ..proto.errors import KafkaError
 from ..transport.cancellation import end_tasks
-from ..transport.login_rate_limit import Attempt, LoginBrake
+from ..transport.login_rate_limit import Attempt, LoginRateLimit
 from .load import Load
 from .records.contents import Contents
 from .verification import Verifier
@@ -158,7 +158,7 @@ class Visitors:
         self.with_login: Final = with_login
         self.token: Final = secrets.token_urlsafe(24)
         self._tickets: set[str] = set()
-        self._brake = LoginBrake()
+        self._rate_limit = LoginRateLimit()
         self._settings = settings
         self._own = Desk(settings, nodes, self._contents)  # of whoever started the console
         self._visits: dict[str, Visit] = {}
@@ -196,7 +196,7 @@ class Visitors:
         :raises TooManyLoginsError: the password was not tried
         """
         attempt = Attempt(time.monotonic(), user[:_USER_LENGTH_MAX], address)
-        if not self._brake.admit(attempt):
+        if not self._rate_limit.admit(attempt):
             raise TooManyLoginsError("Too many logins have failed. Try again in a minute.")
         settings = {**self._settings, "sasl_plain_username": user, "sasl_plain_password": password}
         contents = self._contents.for_user(user, password)
@@ -208,7 +208,7 @@ class Visitors:
                 logger.warning("console_login_failed user=%r address=%r", attempt.user, address)
             await desk.close()
             raise
-        self._brake.succeeded(attempt)
+        self._rate_limit.succeeded(attempt)
         return await self._enter(Visit(desk, user))
 
     async def _enter(self, visit: Visit) -> Visit:

@@ -485,13 +485,13 @@ class LogElection(_message.Message):
     ISR_FIELD_NUMBER: _builtins.int
     UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
-    VOUCHED_FIELD_NUMBER: _builtins.int
+    HAS_COMPLETE_REPLICA_FIELD_NUMBER: _builtins.int
     UNCLEAN_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     partition_epoch: _builtins.int
     """another one makes this void"""
-    vouched: _builtins.bool
+    has_complete_replica: _builtins.bool
     """a replica that is presumed whole was among those compared"""
     unclean: _builtins.bool
     """committed records may be lost: only if somebody has asked for that"""
@@ -514,12 +514,12 @@ class LogElection(_message.Message):
         isr: _abc.Iterable[_builtins.int] | None = ...,
         uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
-        vouched: _builtins.bool = ...,
+        has_complete_replica: _builtins.bool = ...,
         unclean: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "isr", b"isr", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id", "unclean", b"unclean", "uncompared_replicas", b"uncompared_replicas", "vouched", b"vouched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "has_complete_replica", b"has_complete_replica", "isr", b"isr", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id", "unclean", b"unclean", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1998,7 +1998,7 @@ class AlterPartitionReassignmentsCommand(_message.Message):
 Global___AlterPartitionReassignmentsCommand: _TypeAlias = AlterPartitionReassignmentsCommand  # noqa: Y015
 
 @_typing.final
-class WholeReplica(_message.Message):
+class IntactReplica(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPIC_ID_FIELD_NUMBER: _builtins.int
@@ -2021,7 +2021,7 @@ class WholeReplica(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___WholeReplica: _TypeAlias = WholeReplica  # noqa: Y015
+Global___IntactReplica: _TypeAlias = IntactReplica  # noqa: Y015
 
 @_typing.final
 class CompleteReassignmentsCommand(_message.Message):
@@ -2037,13 +2037,13 @@ class CompleteReassignmentsCommand(_message.Message):
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     @_builtins.property
-    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___WholeReplica]: ...
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___IntactReplica]: ...
     def __init__(
         self,
         *,
         broker_id: _builtins.int = ...,
         broker_epoch: _builtins.int = ...,
-        partitions: _abc.Iterable[Global___WholeReplica] | None = ...,
+        partitions: _abc.Iterable[Global___IntactReplica] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...

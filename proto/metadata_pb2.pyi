@@ -349,7 +349,7 @@ class ElectionState(_message.Message):
     ELIGIBLE_SINCE_OFFSET_FIELD_NUMBER: _builtins.int
     UNCOMMITTED_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     DEPOSED_FIELD_NUMBER: _builtins.int
-    UNVOUCHED_FIELD_NUMBER: _builtins.int
+    UNCONFIRMED_FIELD_NUMBER: _builtins.int
     UNCLEAN_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
@@ -358,7 +358,7 @@ class ElectionState(_message.Message):
     uncommitted_leader_epoch: _builtins.int
     """-1: none"""
     deposed: _builtins.bool
-    unvouched: _builtins.bool
+    unconfirmed: _builtins.bool
     unclean_leader_epoch: _builtins.int
     """-1: none"""
     complete_leader_epoch: _builtins.int
@@ -375,7 +375,7 @@ class ElectionState(_message.Message):
         eligible_since_offset: _builtins.int = ...,
         uncommitted_leader_epoch: _builtins.int = ...,
         deposed: _builtins.bool = ...,
-        unvouched: _builtins.bool = ...,
+        unconfirmed: _builtins.bool = ...,
         unclean_leader_epoch: _builtins.int = ...,
         uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
@@ -383,7 +383,7 @@ class ElectionState(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unvouched", b"unvouched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unconfirmed", b"unconfirmed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__complete_leader_epoch: _TypeAlias = _typing.Literal["complete_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__complete_leader_epoch: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch"]  # noqa: Y015

@@ -18,7 +18,7 @@ from typing import Final
 from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
 from ..proto.errors import KafkaError
-from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginBrake
+from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
 from ..transport.shielding import shielded
 from .brokers import Brokers, Caller, Credentials, LoginRefusedError
 from .errors import Code, RegistryError
@@ -30,7 +30,7 @@ REFUSAL_S_MAX: Final = 1.0
 """How long a refusal is remembered: what an operator has just allowed should work."""
 _LOGINS_MAX: Final = 10_000
 _CHECKS_AT_ONCE_MAX: Final = 8
-"""Fewer than the failures that the brake allows, because it counts checks that are under way."""
+"""Fewer than the failures that the rate limit allows, because it counts checks that are under way."""
 _HEADER_LENGTH_MAX: Final = 16 * 1024
 _USER_LENGTH_MAX: Final = 255
 _HOW: Final = "Log in as a user of the cluster: with Basic authentication, a bearer token or a client certificate"
@@ -46,10 +46,10 @@ class Logins:
         self._now_s = monotonic_s
         self._key = secrets.token_bytes(32)
         self._outcomes: Expiring[bytes, Caller | str] = Expiring(_LOGINS_MAX)  # a text: why it was refused
-        self._counted: Expiring[bytes, bool] = Expiring(_LOGINS_MAX)  # wrong ones that the brake knows of
+        self._counted: Expiring[bytes, bool] = Expiring(_LOGINS_MAX)  # wrong ones that the rate limit knows of
         self._under_way: dict[bytes, asyncio.Task[Caller | str]] = {}
         self._places = asyncio.Semaphore(_CHECKS_AT_ONCE_MAX)
-        self._brake = LoginBrake()
+        self._rate_limit = LoginRateLimit()
         self._log = BoundedLog(logger)
 
     async def caller(self, authorization: str | None, certificate: bytes | None, host: str) -> Caller:
@@ -63,7 +63,7 @@ class Logins:
         digest = hmac.digest(self._key, repr(shown).encode(), "sha256")
         # Tokens and certificates have no user before they are checked, so only the limit of the address applies.
         attempt = Attempt(self._now_s(), credentials.user[:_USER_LENGTH_MAX] or digest.hex(), host)
-        if self._brake.must_wait(attempt):
+        if self._rate_limit.must_wait(attempt):
             raise _too_many()
         outcome = self._outcomes.get(digest, attempt.time_s) or await self._check_once(digest, credentials, attempt)
         if isinstance(outcome, str):
@@ -82,7 +82,7 @@ class Logins:
         async with self._places:
             attempt = attempt._replace(time_s=self._now_s())
             is_new = not self._counted.get(digest, attempt.time_s)
-            if is_new and not self._brake.admit(attempt):
+            if is_new and not self._rate_limit.admit(attempt):
                 raise _too_many()
             try:
                 caller = Caller(await self._brokers.principal_of(credentials), attempt.address)
@@ -90,10 +90,10 @@ class Logins:
                 self._note_failure(digest, credentials, attempt, str(error), is_new=is_new)
                 return str(error)
             except KafkaError as error:
-                self._brake.withdraw(attempt)
+                self._rate_limit.withdraw(attempt)
                 self._log.warning("registry_login_not_checked error=%s", error)
                 raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the login now; try again") from None
-        self._brake.succeeded(attempt)
+        self._rate_limit.succeeded(attempt)
         self._counted.discard(digest)
         self._outcomes.put(digest, caller, attempt.time_s + self._cache_s)
         return caller

@@ -22,8 +22,8 @@ class Attempt(NamedTuple):
     address: str
 
 
-class LoginBrake:
-    """An attempt counts as failed until it succeeds, so that many at once are no faster."""
+class LoginRateLimit:
+    """Counts failed logins. An attempt counts as failed until it succeeds, so parallel guesses gain nothing."""
 
     def __init__(self) -> None:
         self._failures: deque[Attempt] = deque(maxlen=_REMEMBERED_MAX)
@@ -48,7 +48,7 @@ class LoginBrake:
         return len(of_address) >= FAILURES_PER_ADDRESS_MAX or of_user >= FAILURES_PER_USER_MAX
 
     def withdraw(self, attempt: Attempt) -> None:
-        """For an attempt from which nobody has learned anything."""
+        """Stops counting an attempt whose password was never checked."""
         if attempt in self._failures:
             self._failures.remove(attempt)
 

@@ -51,7 +51,7 @@ class NodeProtection:
     token: str | None = field(default=None, repr=False)  # None: without SASL
     accepted_tokens: tuple[str, ...] = field(default=(), repr=False)
     servers: ServerIdentities | None = None  # None: the certificate of each server must name its host
-    is_anonymous: bool = False  # True: no authority vouches for servers
+    is_anonymous: bool = False  # True: the certificates of servers are not verified
     ignores_numbers: bool = False  # True: `is_node` also takes a subject that differs from this node's in numbers
 
     def caller_side(self, address: str, stores: TlsStores) -> CallerSide:

@@ -26,9 +26,9 @@ from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
 from ..log.disks.log_dirs import LogDirs
 from ..log.disks.replaced_logs import note_replaced
-from .namesakes import correct_topic_id
 from .problems import ProblemKind, ReplicaProblems
 from .streams.failed_replicas import MissingReplica
+from .topic_id_conflicts import correct_topic_id
 
 logger = logging.getLogger(__name__)
 

@@ -32,7 +32,6 @@ from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
 from .log_description import LeaderlessLogs
 from .missing_records import MissingRecords
-from .namesakes import WrongTopicIdError, check_namesake, correct_topic_id, has_wrong_topic_id
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 from .read_replica import preferred_read_replica
@@ -48,6 +47,7 @@ from .streams.isr_sender import IsrChange, IsrChanges
 from .streams.lost_leaders import LostLeaders
 from .streams.service import ReplicationStreams
 from .streams.transport import GrpcReplicaTransport, ReplicaTransport
+from .topic_id_conflicts import WrongTopicIdError, check_topic_id_conflict, correct_topic_id, has_wrong_topic_id
 from .traffic import Traffic
 
 T = TypeVar("T")
@@ -587,7 +587,7 @@ class Partitions:
         config, log_config = self._configs_of(local.topic.name, topic_id_partition.topic_id)
         try:
             correct_topic_id(self._log_dirs, local, self._image, self.broker_id)
-            if check_namesake(self._log_dirs, local, self._image, self.broker_id, self.problems):
+            if check_topic_id_conflict(self._log_dirs, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
             log = self._log_dirs.create(local.topic.name, topic_id_partition.topic_id, key[1], log_config)
         except KafkaStorageError as error:

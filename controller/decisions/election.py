@@ -146,11 +146,11 @@ class PartitionChange:
     new_leader_epoch: bool = False  # also if the leader stays
     uncompared_replicas: tuple[BrokerId, ...] | None = None
     conflicting_replicas: tuple[BrokerId, ...] | None = None
-    unvouches: bool = False  # a replica that was presumed whole has turned out not to be
+    disproves_completeness: bool = False  # a replica that was presumed whole has turned out not to be
     deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
     comparison: command_pb2.LogElection | None = None  # what `isr` comes from
     imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
-    has_whole_target: bool = False  # a target of the reassignment has said that its log is whole
+    has_intact_target: bool = False  # a target of the reassignment has said that its log is whole
 
     def build(self) -> PartitionImage | None:
         """Returns the partition after the change, with its new epochs; None if nothing changes."""
@@ -212,7 +212,7 @@ class PartitionChange:
 
     def _may_remove(self, target: _Target) -> bool:
         """True if the old replicas may be removed. They may have the only undamaged copy of the log (rule 39)."""
-        if self.has_whole_target or self.version < LOGS_COMPARED:
+        if self.has_intact_target or self.version < LOGS_COMPARED:
             return True
         return not all(replica in self.live.reporting for replica in target.target_replicas)  # an older one cannot say
 
@@ -225,12 +225,14 @@ class PartitionChange:
             outside = [each for each in target.replicas if each not in target.isr and each not in self.wiped]
             target.uncompared_replicas = tuple(each for each in outside if each in uncompared)
             target.conflicting_replicas = tuple(each for each in outside if each in conflicting)
-        is_unvouched = bool(target.uncompared_replicas) and (
-            was.is_unvouched or self.unvouches or (self.comparison is not None and not self.comparison.vouched)
+        is_unconfirmed = bool(target.uncompared_replicas) and (
+            was.is_unconfirmed
+            or self.disproves_completeness
+            or (self.comparison is not None and not self.comparison.has_complete_replica)
         )
         complete = self._complete_leader_epoch() if target.uncompared_replicas else NO_LEADER_EPOCH
         if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
-            target.evidence = ElectionEvidence(is_unvouched=is_unvouched, complete_leader_epoch=complete)
+            target.evidence = ElectionEvidence(is_unconfirmed=is_unconfirmed, complete_leader_epoch=complete)
             return
         # A lower min.insync.replicas may let the leader commit, so the ELR and all that goes with it are cleared.
         is_cleared = self.eligible_leader_replicas is not None and self.comparison is None
@@ -246,7 +248,7 @@ class PartitionChange:
         if self.comparison is not None and uncommitted == NO_LEADER_EPOCH:
             uncommitted = LeaderEpoch(old.leader_epoch + 1)
         is_deposed = target.leader is None and (self.deposes or was.is_deposed)
-        target.evidence = ElectionEvidence(last_known_elr, since, uncommitted, is_deposed, is_unvouched, complete)
+        target.evidence = ElectionEvidence(last_known_elr, since, uncommitted, is_deposed, is_unconfirmed, complete)
 
     def _complete_leader_epoch(self) -> LeaderEpoch:
         old = self.partition
@@ -572,7 +574,7 @@ class _Elector:
                 isr=(leader,),
                 uncompared_replicas=[replica for replica in partition.replicas if replica != leader],
                 conflicting_replicas=partition.conflicting_replicas,
-                vouched=True,
+                has_complete_replica=True,
             )
             return elect_by_logs(change, guess, self._live.active)
         if not active:

@@ -72,7 +72,7 @@ def decide_complete_reassignments(
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         if entry.partition_epoch == partition.partition_epoch and command.broker_id in partition.target_replicas:
-            changed = PartitionChange(partition, live, rules.of(topic.name), version, has_whole_target=True).build()
+            changed = PartitionChange(partition, live, rules.of(topic.name), version, has_intact_target=True).build()
             if changed is not None:
                 records.append(changed.to_record())
     return ControllerResult(tuple(records), CommandResponse())

@@ -63,11 +63,11 @@ def _change(
     conflicting = (*partition.conflicting_replicas, sender)
     is_late = sender in partition.uncompared_replicas
     disproves = is_late and diverges and _lacked_epoch(entry) == partition.evidence.complete_leader_epoch
-    change = PartitionChange(partition, live, config, version, unvouches=disproves)
+    change = PartitionChange(partition, live, config, version, disproves_completeness=disproves)
     if not is_replaced and live.can_depose(partition):
         change.isr, change.deposes = (), True
         change.conflicting_replicas = conflicting if is_committed else None
-    elif is_committed or disproves or (is_late and partition.evidence.is_unvouched):
+    elif is_committed or disproves or (is_late and partition.evidence.is_unconfirmed):
         change.conflicting_replicas = conflicting
         change.lost = frozenset((sender,))  # it does not follow, so the high watermark must not wait for it
     else:

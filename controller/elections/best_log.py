@@ -7,7 +7,7 @@ replica holds a record of an epoch in between. So each side is judged by all the
 
     1. a high watermark past the point proves that its records are committed
     2. a *holder* had every committed record when it left the ISR: it is in the ELR, or was until it restarted uncleanly
-    3. a holder that is still in the ELR counts for more than one that does not vouch for its log
+    3. a holder that is still in the ELR counts for more than one that has restarted uncleanly
     4. the side that knows the newer leader epoch, even one without records, has had the later leader
 
 If these contradict each other, or prove too little, there is no best log.
@@ -84,10 +84,10 @@ def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: D
         return not (has_records and theirs.holders and theirs.last_epoch > ours.newest_epoch)
     is_newer = ours.newest_epoch > theirs.newest_epoch
     if ours.holders and theirs.holders:
-        # A holder that does not vouch for its log may be an old copy, with an epoch that was overwritten since.
+        # A holder that has restarted uncleanly may be an old copy, with an epoch that was overwritten since.
         return is_newer if ours.has_eligible == theirs.has_eligible else ours.has_eligible
     if ours.holders:
-        # Alone, a holder that does not vouch for its log may be an old copy.
+        # Alone, a holder that has restarted uncleanly may be an old copy.
         return is_newer or ours.has_eligible or ours.holders > 1
     # No holder has either. If one of them is whole, neither is committed.
     return is_newer and not theirs.holders and any(replica in logs for replica in partition.eligible_leader_replicas)

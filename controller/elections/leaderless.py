@@ -37,7 +37,7 @@ class Reason(Enum):
     """Why a partition waits."""
 
     GRACE = "grace"
-    NONE_WHOLE = "no replica is presumed whole"
+    NONE_COMPLETE = "no replica is presumed whole"
     BETTER_LOG_AWAY = "a missing replica has committed records that the others may lack"
     NO_RECORDS = "every replica has lost its log"
     CONFLICT = "the logs contradict each other"
@@ -57,7 +57,7 @@ class Choice(NamedTuple):
     isr: tuple[BrokerId, ...]  # the leader first
     uncompared: tuple[BrokerId, ...] = ()
     conflicting: tuple[BrokerId, ...] = ()
-    is_vouched: bool = True
+    has_complete_replica: bool = True
     is_unclean: bool = False
     short: tuple[BrokerId, ...] = ()  # holders that lack records of the elected log, and are not presumed whole
 
@@ -85,12 +85,12 @@ class Leaderless:
         if awaited and self.waited_ms < (grace_ms := self._grace_ms(awaited)):
             return Wait(Reason.GRACE, awaited, grace_ms)
         choice = self.choose()
-        if isinstance(choice, Wait) or choice.is_vouched or choice.is_unclean:
+        if isinstance(choice, Wait) or choice.has_complete_replica or choice.is_unclean:
             return choice
         awaited = self._awaited(even_leaving=True)  # it may have the only whole log, and tells so after its restart
         if not awaited or self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
             return choice
-        return Wait(Reason.NONE_WHOLE, awaited, self.timeout_ms)
+        return Wait(Reason.NONE_COMPLETE, awaited, self.timeout_ms)
 
     def choose(self) -> Choice | Wait:
         """Like `decide`, as if all time limits had passed."""
@@ -116,12 +116,12 @@ class Leaderless:
                 return self._unclean_or(wait)
         isr = self._in_sync([replica for replica, log in logs.items() if log.tip == best.tip])
         if len(isr) == len(partition.replicas):
-            return Choice(isr, is_vouched=bool(whole))
+            return Choice(isr, has_complete_replica=bool(whole))
         return Choice(
             isr,
             uncompared=tuple(each for each in partition.replicas if each not in self.logs),
             conflicting=self._conflicting(isr),
-            is_vouched=bool(whole),
+            has_complete_replica=bool(whole),
             short=tuple(
                 each
                 for each in logs
@@ -173,7 +173,7 @@ class Leaderless:
             logs.values(), key=lambda log: (log.high_watermark, log.newest_epoch, log.log_end_offset)
         )
         isr = self._in_sync([replica for replica, log in logs.items() if log.tip == best.tip])
-        return Choice(isr[:1], is_vouched=False, is_unclean=True)
+        return Choice(isr[:1], has_complete_replica=False, is_unclean=True)
 
     # --- choosing --------------------------------------------------------------------------------------------
 
@@ -198,7 +198,7 @@ class Leaderless:
         partition, log = self.partition, self.logs[replica]
         committed = max(max(each.high_watermark, each.missing_up_to) for each in self.logs.values())
         is_whole = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
-        return (is_whole and not partition.evidence.is_unvouched) or log.contains(self.logs[presumed])
+        return (is_whole and not partition.evidence.is_unconfirmed) or log.contains(self.logs[presumed])
 
     def _gives_way(self, replica: BrokerId, log: DescribedLog) -> bool:
         """True if the leader was deposed in favour of a replica that has all the committed records of this log.
@@ -259,7 +259,7 @@ class Leaderless:
                 return True
             if log is None:
                 return False
-            may_be_committed = partition.evidence.is_unvouched and replica in partition.uncompared_replicas
+            may_be_committed = partition.evidence.is_unconfirmed and replica in partition.uncompared_replicas
             return elected.agrees_until(log) < (log.log_end_offset if may_be_committed else log.high_watermark)
 
         return tuple(replica for replica in partition.replicas if replica not in isr and conflicts(replica))

@@ -309,7 +309,7 @@ class UncleanRecovery:
             isr=choice.isr,
             uncompared_replicas=inactive if choice.is_unclean else choice.uncompared,
             conflicting_replicas=choice.conflicting,
-            vouched=choice.is_vouched,
+            has_complete_replica=choice.has_complete_replica,
             unclean=choice.is_unclean,
         )
         message = what_was_chosen(choice, leaderless.logs)

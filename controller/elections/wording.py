@@ -27,7 +27,7 @@ def why_it_waits(topic: str, partition: int, wait: Wait, logs: Logs) -> str:
     if wait.reason is Reason.NO_RECORDS:
         start = f"Start {whom}, or go" if wait.brokers else "Go"
         return f"It has no leader, because no running replica has a log to offer. {start} on without: `{command}`."
-    if wait.reason is Reason.NONE_WHOLE:
+    if wait.reason is Reason.NONE_COMPLETE:
         why = (
             f"no replica is known to be whole, and {whom} may have more records. The best log is elected after "
             f"{(wait.limit_ms or 0) // 1000} s (unclean.recovery.timeout.ms)"
@@ -39,7 +39,7 @@ def why_it_waits(topic: str, partition: int, wait: Wait, logs: Logs) -> str:
 
 def what_was_chosen(choice: Choice, logs: Logs) -> str | None:
     """Describes an election; None if it is the ordinary end of a restart."""
-    if not choice.short and (choice.is_vouched or not (choice.uncompared or choice.is_unclean)):
+    if not choice.short and (choice.has_complete_replica or not (choice.uncompared or choice.is_unclean)):
         return None
     leader = choice.isr[0]
     sentences = [f"Broker {leader} leads, because it has the best log, up to offset {logs[leader].log_end_offset}."]

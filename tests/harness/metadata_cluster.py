@@ -280,7 +280,7 @@ class MetadataCluster:
     def say_whole(self, topic: str, number: int, sender: int, *, epochs_ago: int = 0) -> None:
         """A replica says that its log is whole, so that a reassignment may remove others."""
         partition = self.partition(topic, number)
-        entry = pb.WholeReplica(
+        entry = pb.IntactReplica(
             topic_id=partition.topic_id.bytes, partition=number, partition_epoch=partition.partition_epoch - epochs_ago
         )
         command = pb.CompleteReassignmentsCommand(broker_id=sender, broker_epoch=self.epoch(sender), partitions=[entry])

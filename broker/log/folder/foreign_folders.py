@@ -9,7 +9,8 @@ aside, and the replicas of their names count as lost.
     another folder has the same topic id and partition                always
     the log has no summary, and does not end where a clean stop did   the folder is that of an older version
 
-A folder that is the only one with its topic id, under another topic's name, is left to `replication/namesakes.py`.
+A folder that is the only one with its topic id, under another topic's name, is left to
+`replication/topic_id_conflicts.py`.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ from them in one character, or if both agree and the file is that of another top
 written on purpose, or came with another log's folder.
 
 A log without any witness is loaded under a placeholder. Its leader epochs decide once the metadata are known
-(`replication/namesakes.py`). The checkpoint knows only the folder's name, so if nothing in the folder confirms it, the
-id is merely presumed (`presumed_id.py`).
+(`replication/topic_id_conflicts.py`). The checkpoint knows only the folder's name, so if nothing in the folder confirms
+it, the id is merely presumed (`presumed_id.py`).
 """
 
 from __future__ import annotations

@@ -259,7 +259,7 @@ def guard_cut(
 def is_earlier_topic(last_epoch: LeaderEpoch | None, first_leader_epoch: LeaderEpoch) -> bool:
     """Whether a log with the name of a partition, but another topic id, can be that of a topic that was deleted.
 
-    A topic that is created again begins above the epochs of its namesake (rule 1). So a log that has the partition's
+    A topic that is created again begins above the epochs of the deleted one (rule 1). So a log that has the partition's
     own epochs is the partition's own, and its topic id is wrong.
     """
     return last_epoch is None or last_epoch < first_leader_epoch

@@ -252,7 +252,7 @@ OF_KLAMM: Final = (
         "visit.cookie,",
     ),
     without_check(
-        "test_passwords_cannot_be_tried_without_end", "console/visitors.py", "not self._brake.admit(attempt)"
+        "test_passwords_cannot_be_tried_without_end", "console/visitors.py", "not self._rate_limit.admit(attempt)"
     ),
     Hole("test_logging_out_takes_the_form_token_and_ends_live_views", "console/visitors.py", "visit.end()", "pass"),
     Hole(

@@ -162,7 +162,7 @@ MUTANTS: Final = (
         prefer=("operator",),
     ),
     Mutant(
-        "namesake_begins_at_epoch_0",
+        "recreated_topic_begins_at_epoch_0",
         "The leader epochs of a topic that is created again start from the beginning.",
         "KIP-320: consumers of the deleted topic do not notice, and skip the first records of the new one.",
         (1,),

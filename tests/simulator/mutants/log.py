@@ -185,7 +185,7 @@ MUTANTS: Final = (
         prefer=("power", "operator"),
     ),
     Mutant(
-        "namesake_takes_the_folder",
+        "recreated_topic_takes_the_folder",
         "A new topic takes over the log of a deleted topic with the same name.",
         "Rule 24: a topic with another id needs another log.",
         (15, 24, 3),

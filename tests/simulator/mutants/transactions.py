@@ -68,7 +68,7 @@ MUTANTS: Final = (
         rewrite(LeaderMarkerSender, "_place", ("_log_wait(marker, ErrorCode.LEADER_NOT_AVAILABLE)", "_settle(marker)")),
     ),
     _mutant(
-        "namesake_gets_no_marker",
+        "recreated_topic_gets_no_marker",
         "The coordinator records the topic that has the name in its own metadata, not the one that the leader means.",
         "If its metadata are late, that topic is already deleted, and the new one never gets its marker.",
         ("T9", "T16"),

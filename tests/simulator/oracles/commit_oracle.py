@@ -69,7 +69,7 @@ class CommitOracle:
         self._committed: dict[TopicIdPartition, Committed] = {}
         self._high_watermarks: dict[tuple[int, TopicIdPartition, int, int], int] = {}
         self._lost: dict[tuple[int, TopicIdPartition | None], int] = {}  # the broker epoch of the loss
-        self._namesakes: dict[str, tuple[TopicIdPartition, int]] = {}  # the last leader epoch under each name
+        self._last_by_name: dict[str, tuple[TopicIdPartition, int]] = {}  # the last leader epoch under each name
         self.image = MetadataImage.empty()  # the newest committed one
         self.distrusted: set[int] = set()  # brokers with a failed disk: the controllers are right not to rely on them
         self._starting: set[int] = set()  # brokers that have opened their logs, and do not know their epoch yet
@@ -285,10 +285,10 @@ class CommitOracle:
         committed = self.of(partition)
         if old is not None and new.leader_epoch < old.leader_epoch:
             self._report(1, f"the leader epoch of {name}-{new.partition} fell from {old.leader_epoch}: {new}")
-        namesake, last_epoch = self._namesakes.get(self._logs.names[partition], (partition, -1))
-        if namesake != partition and new.leader_epoch <= last_epoch:
+        earlier, last_epoch = self._last_by_name.get(self._logs.names[partition], (partition, -1))
+        if earlier != partition and new.leader_epoch <= last_epoch:
             self._report(1, f"a deleted topic with this name has reached leader epoch {last_epoch}: {name} {new}")
-        self._namesakes[self._logs.names[partition]] = partition, new.leader_epoch
+        self._last_by_name[self._logs.names[partition]] = partition, new.leader_epoch
         if new.leader is not None:
             known = committed.leaders.setdefault(new.leader_epoch, new.leader)
             if known != new.leader:

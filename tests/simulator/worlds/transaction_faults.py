@@ -129,12 +129,12 @@ async def sleep(world: TransactionWorld) -> None:
 async def new_topic(world: TransactionWorld) -> None:
     """Clients write to a topic that not every broker knows yet."""
     if "new" in world.image.topics:
-        await namesake(world)
+        await recreate_topic(world)
     else:
         world.create("new", 1)
 
 
-async def namesake(world: TransactionWorld) -> None:
+async def recreate_topic(world: TransactionWorld) -> None:
     """A topic takes the place and the name of another. The coordinator hears of that much later than the leader."""
     if "new" not in world.image.topics:
         world.create("new", 1)
@@ -168,6 +168,6 @@ STRIKES: Final[dict[str, Callable[[TransactionWorld], Awaitable[None]]]] = {
     fault.__name__: fault
     for fault in (
         *(move, usurp, depose, kill, kill_all, cut, cut_controller, clean, lag, calm),
-        *(rival, kill_client, sleep, new_topic, namesake, clock),
+        *(rival, kill_client, sleep, new_topic, recreate_topic, clock),
     )
 }

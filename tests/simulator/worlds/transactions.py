@@ -44,7 +44,7 @@ W = TypeVar("W", bound="TransactionWorld")
 FAULTS: Final = (
     *("move", "move", "usurp", "usurp", "depose", "depose", "kill", "kill", "kill_all"),
     *("cut", "cut_controller", "lag"),
-    *("rival", "rival", "kill_client", "sleep", "new_topic", "namesake", "clock", "clean", "calm"),
+    *("rival", "rival", "kill_client", "sleep", "new_topic", "recreate_topic", "clock", "clean", "calm"),
 )
 AT_REST: Final = ("Empty", "CompleteCommit", "CompleteAbort")
 _FIRST_CONNECTION: Final = 100

@@ -18,7 +18,7 @@ from klamm.console import site
 from klamm.console import visitors as visitors_module
 from klamm.console.visitors import ROOTS, VISIT_S_MAX, Desk, Visitors
 from klamm.proto.errors import SaslAuthenticationFailedError
-from klamm.transport import login_rate_limit as login_brake
+from klamm.transport import login_rate_limit
 
 
 def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:
@@ -115,21 +115,21 @@ def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.Lo
 
     async def main() -> None:
         assert await status("10.0.0.1", "ann", "right") == 303
-        at_once = [status(f"10.0.1.{number}", "ann") for number in range(login_brake.FAILURES_PER_USER_MAX + 2)]
+        at_once = [status(f"10.0.1.{number}", "ann") for number in range(login_rate_limit.FAILURES_PER_USER_MAX + 2)]
         assert sorted(await asyncio.gather(*at_once))[-3:] == [200, 429, 429]
         assert await status("10.0.0.2", "ann", "right") == 429
         assert await status("10.0.0.1", "ann", "right") == 303, "she has logged in from there before"
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(login_brake, "WINDOW_S", 1e9)
+        patch.setattr(login_rate_limit, "WINDOW_S", 1e9)
         asyncio.run(main())
     assert "console_login_failed user='ann' address='10.0.1.0'" in caplog.text
 
 
 def test_one_address_cannot_try_many_users_until_its_failures_are_old() -> None:
-    brake, limit = login_brake.LoginBrake(), login_brake.FAILURES_PER_ADDRESS_MAX
-    assert sum(brake.admit(login_brake.Attempt(0.0, f"user-{number}", "there")) for number in range(50)) == limit
-    assert brake.admit(login_brake.Attempt(login_brake.WINDOW_S, "ann", "there"))
+    limiter, limit = login_rate_limit.LoginRateLimit(), login_rate_limit.FAILURES_PER_ADDRESS_MAX
+    assert sum(limiter.admit(login_rate_limit.Attempt(0.0, f"user-{number}", "there")) for number in range(50)) == limit
+    assert limiter.admit(login_rate_limit.Attempt(login_rate_limit.WINDOW_S, "ann", "there"))
 
 
 def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:

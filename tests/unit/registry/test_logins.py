@@ -1,4 +1,4 @@
-"""How logins are remembered and braked, and what is refused before a request reaches the API."""
+"""How logins are remembered and rate-limited, and what is refused before a request reaches the API."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_login_is_checked_once_and_ends_with_the_cache() -> None:
     assert cluster.statuses("right", "new") == [401, 200]
 
 
-def test_guesses_are_braked_and_the_cache_does_not_tell_the_right_one(caplog: pytest.LogCaptureFixture) -> None:
+def test_guesses_are_rate_limited_and_the_cache_does_not_tell_the_right_one(caplog: pytest.LogCaptureFixture) -> None:
     cluster = Cluster()
     assert cluster.statuses("right") + cluster.statuses("right", host="10.0.0.2") == [200, 200]
     assert cluster.statuses(*(f"guess-{number}" for number in range(50))).count(401) == FAILURES_PER_USER_MAX

@@ -228,7 +228,7 @@ class DurabilityOracle:
         """The controllers have committed a new state of a partition."""
         oracles, key = self._oracles, new.topic_id_partition
         self._damage.image = image
-        if new.evidence.is_unvouched:
+        if new.evidence.is_unconfirmed:
             self._presumed_whole.discard(key)
             if not set(new.conflicting_replicas).isdisjoint(new.uncompared_replicas):
                 self._in_doubt.add(key)
@@ -279,7 +279,7 @@ class DurabilityOracle:
         self._served.excuse(key)
         oracles.commits.give_up(key, oracles.now_s)
         oracles.unclean_elections[key] = oracles.now_s
-        if new.uncompared_replicas and not new.evidence.is_unvouched:
+        if new.uncompared_replicas and not new.evidence.is_unconfirmed:
             self._presumed_whole.add(key)
 
     def _set_aside(self, _: None, guard: ReplicaGuard, wanted: SetAsideFirst) -> None:

@@ -107,7 +107,7 @@ def test_partitions_that_were_added_too_late_begin_no_transaction_and_do_not_joi
     assert client.state == "CompleteCommit"
 
 
-def test_two_late_requests_of_different_kinds_do_not_vouch_for_each_other() -> None:
+def test_two_late_requests_of_different_kinds_do_not_confirm_each_other() -> None:
     """librdkafka sends AddPartitionsToTxn and AddOffsetsToTxn without waiting for the first answer."""
     client = OldClient()
     given_up, current = client.connect(), client.connect()

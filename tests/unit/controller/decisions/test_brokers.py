@@ -209,7 +209,7 @@ def test_rule_19_who_lost_power_is_not_elected_while_those_that_were_killed_hold
     assert state_of(cluster) == (3, [3], [])
 
 
-def test_rule_19_a_process_killed_under_another_epoch_vouches_for_nothing() -> None:
+def test_rule_19_a_process_killed_under_another_epoch_counts_as_unclean() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     for broker in (3, 1, 2):
@@ -218,7 +218,7 @@ def test_rule_19_a_process_killed_under_another_epoch_vouches_for_nothing() -> N
     assert state_of(cluster) == (None, [], [2])
 
 
-def test_rule_19_a_process_killed_on_another_disk_vouches_for_nothing() -> None:
+def test_rule_19_a_process_killed_on_another_disk_counts_as_unclean() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     for broker in (3, 1, 2):

@@ -42,11 +42,11 @@ class Scene(ComparedLogs):
             self.cluster.fence(broker_id)
         return self
 
-    def start(self, logs: Mapping[int, pb.ReplicaLog], *, vouched: bool = True, wiped: bool = False) -> None:
+    def start(self, logs: Mapping[int, pb.ReplicaLog], *, is_clean: bool = True, wiped: bool = False) -> None:
         """New processes of these brokers register, describe their logs and are unfenced, one after the other."""
         cluster = self.cluster
         for broker_id, log in logs.items():
-            killed = cluster.epoch(broker_id) if vouched else None
+            killed = cluster.epoch(broker_id) if is_clean else None
             assert not cluster.register(broker_id, killed_epoch=killed, log_dir=wiped, log_dir_lost=wiped).error_code
             self.answer({broker_id: log})
             cluster.unfence(broker_id)
@@ -75,19 +75,19 @@ class Scene(ComparedLogs):
 
 
 @pytest.mark.parametrize("order", list(permutations((1, 2, 3))))
-@pytest.mark.parametrize("vouched", [True, False])
-def test_rule_37_the_longest_log_leads_in_any_order_of_starts(order: Sequence[int], vouched: bool) -> None:
+@pytest.mark.parametrize("is_clean", [True, False])
+def test_rule_37_the_longest_log_leads_in_any_order_of_starts(order: Sequence[int], is_clean: bool) -> None:
     logs = {1: log_of(5_000, hw=3_000), 2: log_of(4_800, hw=3_000), 3: log_of(4_000, hw=3_000)}
     scene = Scene().stop(1, 2, 3)
     for broker_id in order:
         assert scene.state == (None, [])
         scene.wait(GRACE_MS - 1)  # each one that answers begins the wait again
-        scene.start({broker_id: logs[broker_id]}, vouched=vouched)
+        scene.start({broker_id: logs[broker_id]}, is_clean=is_clean)
     assert scene.state == (1, [1])
     assert scene.cluster.partition("a").eligible_leader_replicas == ()
     assert scene.cluster.partition("a").unclean_leader_epoch == -1
     assert scene.status == ""
-    assert scene.problems.event_counts[ProblemKind.BEST_LOG_ELECTED] == (not vouched)
+    assert scene.problems.event_counts[ProblemKind.BEST_LOG_ELECTED] == (not is_clean)
 
 
 def test_rule_37_equal_logs_are_in_sync_under_their_preferred_leaders_after_one_command() -> None:
@@ -109,7 +109,7 @@ def test_rule_37_an_old_copy_does_not_bring_back_records_that_were_deleted(delet
     later.deleted_below = deleted_below
     scene = Scene().stop(3, 2, 1)
     scene.start({2: later, 3: later})
-    scene.start({1: log_of(9, hw=9)}, vouched=False)
+    scene.start({1: log_of(9, hw=9)}, is_clean=False)
     assert scene.state == (leader, [1, 2, 3])
 
 
@@ -146,7 +146,7 @@ def test_nothing_is_compared_for_one_replica_or_for_one_that_has_kept_running() 
 
 def test_rule_37_without_a_whole_replica_a_missing_one_is_waited_for_and_named() -> None:
     scene = Scene().stop(1, 2, 3)
-    scene.start({2: log_of(8), 3: log_of(7)}, vouched=False)
+    scene.start({2: log_of(8), 3: log_of(7)}, is_clean=False)
     scene.wait(TIMEOUT_MS - 1)
     assert scene.state == (None, [])
     assert "broker 1 may have more records" in scene.status
@@ -155,12 +155,12 @@ def test_rule_37_without_a_whole_replica_a_missing_one_is_waited_for_and_named()
     assert (scene.state, scene.status) == ((2, [2]), "")
 
 
-@pytest.mark.parametrize("vouched", [False, True])
-def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_whole(vouched: bool) -> None:
+@pytest.mark.parametrize("is_clean", [False, True])
+def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_whole(is_clean: bool) -> None:
     """Broker 2 has lost power, or has an old copy that the high watermark of broker 1 gives away."""
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(7, hw=6)})
-    scene.start({2: log_of(5, hw=5)}, vouched=vouched)
+    scene.start({2: log_of(5, hw=5)}, is_clean=is_clean)
     scene.wait(10 * TIMEOUT_MS)
     assert scene.state == (None, [])
     assert "Start broker 3" in scene.status
@@ -172,7 +172,7 @@ def test_rule_37_without_a_whole_replica_one_that_is_still_stopping_is_waited_fo
     """The controllers have stopped before they could fence it."""
     scene = Scene(**{"min.insync.replicas": "1"}).stop(1)
     scene.cluster.shut_down(3)
-    scene.stop(2).start({1: log_of(5), 2: log_of(0)}, vouched=False)
+    scene.stop(2).start({1: log_of(5), 2: log_of(0)}, is_clean=False)
     scene.wait(TIMEOUT_MS - 1)
     assert scene.state == (None, [])
     assert "broker 3 may have more records" in scene.status
@@ -183,7 +183,7 @@ def test_rule_37_without_a_whole_replica_one_that_is_still_stopping_is_waited_fo
 def test_rule_37_the_high_watermark_of_a_log_that_has_lost_its_end_gives_an_old_copy_away() -> None:
     scene, short = Scene().stop(1, 2, 3), log_of(5, hw=5)
     short.missing_up_to = 9
-    scene.start({1: short}, vouched=False)
+    scene.start({1: short}, is_clean=False)
     scene.start({2: log_of(5, hw=5)})
     scene.wait(10 * TIMEOUT_MS)
     assert scene.state == (None, [])
@@ -213,7 +213,7 @@ def test_rule_37_wiped_replicas_have_nothing_to_say() -> None:
 
 def test_the_last_replica_that_lost_power_is_not_given_up_for_a_disk_that_is_not_mounted() -> None:
     scene = Scene(min_insync_replicas="1").stop(1, 2, 3)
-    scene.start({3: log_of(5)}, vouched=False)
+    scene.start({3: log_of(5)}, is_clean=False)
     assert "last copy of a-0" in scene.cluster.register(3, log_dir=1).error_message
     assert "last copy of a-0" in scene.stop(3).cluster.unregister(3).error_message
 
@@ -282,7 +282,7 @@ STALE = log_of(11, {0: 0, 1: 8}, hw=8)
 
 
 @pytest.mark.parametrize(
-    ("logs", "vouched"),
+    ("logs", "is_clean"),
     [
         pytest.param({2: log_of(10, hw=8), 3: log_of(10, {0: 0, 2: 10}, hw=8)}, False, id="the leader's epoch"),
         pytest.param({2: log_of(10, hw=10), 3: log_of(4)}, False, id="a high watermark"),
@@ -291,11 +291,11 @@ STALE = log_of(11, {0: 0, 1: 8}, hw=8)
     ],
 )
 def test_rule_37_figure_8_a_newer_epoch_does_not_win_over_committed_records(
-    logs: Mapping[int, pb.ReplicaLog], vouched: bool
+    logs: Mapping[int, pb.ReplicaLog], is_clean: bool
 ) -> None:
     """The leader of epoch 2 has committed offsets 8 and 9, of epoch 0, without writing anything."""
     scene = Scene().stop(1, 2, 3)
-    scene.start({1: STALE, **logs}, vouched=vouched)
+    scene.start({1: STALE, **logs}, is_clean=is_clean)
     assert scene.state[0] == 2
     assert not scene.must_keep(1)
 
@@ -319,7 +319,7 @@ def test_rule_37_where_it_cannot_tell_the_partition_waits_until_the_operator_cho
     logs: Mapping[int, pb.ReplicaLog], side: int
 ) -> None:
     scene = Scene().stop(1, 2, 3)
-    scene.start({1: STALE, **logs}, vouched=False)
+    scene.start({1: STALE, **logs}, is_clean=False)
     scene.wait(10 * TIMEOUT_MS)
     assert scene.state == (None, [])
     assert "the logs diverge" in scene.status
@@ -404,10 +404,10 @@ def test_a_named_leader_must_be_a_running_replica() -> None:
 # --- conflicts ---------------------------------------------------------------------------------------------------
 
 
-def led_by_short_logs(*short: int, vouched: bool = True) -> tuple[Scene, int]:
+def led_by_short_logs(*short: int, is_clean: bool = True) -> tuple[Scene, int]:
     """These brokers were elected with 5 records while the others were down. Returns the leader epoch, too."""
     scene = Scene().stop(1, 2, 3)
-    scene.start(dict.fromkeys(short, log_of(5, hw=5)), vouched=vouched)
+    scene.start(dict.fromkeys(short, log_of(5, hw=5)), is_clean=is_clean)
     scene.wait(TIMEOUT_MS)
     assert scene.state == (short[0], list(short))
     scene.start({1: log_of(0)})
@@ -488,12 +488,12 @@ def test_rule_37_a_conflict_stands_until_the_operator_chooses_a_side(leader_hw: 
     assert not scene.must_keep(1)
 
 
-@pytest.mark.parametrize("vouched", [True, False])
-def test_a_tail_above_the_high_watermark_may_go_only_if_a_whole_replica_was_compared(vouched: bool) -> None:
-    scene, epoch = led_by_short_logs(2, 3, vouched=vouched)
+@pytest.mark.parametrize("is_clean", [True, False])
+def test_a_tail_above_the_high_watermark_may_go_only_if_a_whole_replica_was_compared(is_clean: bool) -> None:
+    scene, epoch = led_by_short_logs(2, 3, is_clean=is_clean)
     scene.refuse(1, log_of(9, hw=3), 5, leader_hw=7)
     assert scene.cluster.partition("a").leader_epoch == epoch
-    assert scene.must_keep(1) is not vouched
+    assert scene.must_keep(1) is not is_clean
 
 
 def test_a_follower_that_keeps_older_records_takes_over_under_load() -> None:

@@ -1,8 +1,8 @@
-"""Logs that have the name of a replica and another topic id (rules 24 and 36).
+"""Handles logs that have the folder name of a replica but another topic id (rules 24 and 36).
 
-Most are of a topic that was deleted and created again while this broker was down, and are set aside. But if the epochs
-say that a log is the replica's own, an empty one takes its place only when that can no longer be elected. The
-same goes for a log that has the topic id of a replica, in a folder with another name (rule 40).
+Most of them belong to a topic that was deleted and created again while this broker was down, and are set aside. But if
+its leader epochs show that a log is the replica's own, it is replaced by an empty one only when the replica can no
+longer be elected. The same goes for a log that has a replica's topic id, in a folder with another name (rule 40).
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ def correct_topic_id(logs: LogDirs, local: LocalPartition, image: MetadataImage,
         logs.restore_topic_id(name, local.partition.topic_id, epochs_fit=epochs_fit)
 
 
-def check_namesake(
+def check_topic_id_conflict(
     logs: LogDirs, local: LocalPartition, image: MetadataImage, broker_id: BrokerId, problems: ReplicaProblems
 ) -> bool:
-    """Call this before the log of a replica is created. Returns True if that will set a namesake aside.
+    """Call this before the log of a replica is created. Returns True if that will set another log aside.
 
     :raises WrongTopicIdError: the replica must wait; the problem was reported.
     """
