@@ -1,4 +1,4 @@
-# `make docs-site` builds the site in build/site, and `make docs-serve` shows it while you write.
+# `make docs` builds the site in build/site, and `make docs SERVE=1` shows it while you write.
 site_name: Klamm
 site_description: A replicated, partitioned log in Python that speaks Kafka's protocol
 site_dir: build/site

@@ -1,7 +1,7 @@
-"""`make demo-picture`: runs `make demo-failover` in a terminal, and saves what it shows as
-docs/images/demo-failover.gif.
+"""Runs `make demo-failover` in a terminal, and saves what it shows as docs/images/demo-failover.gif.
 
-The picture plays at the speed of the run. It needs the font DejaVu Sans Mono (`apt install fonts-dejavu-core`).
+The picture plays at the speed of the run. It needs the packages pillow and pyte, and the font DejaVu Sans Mono
+(`apt install fonts-dejavu-core`).
 """
 
 from __future__ import annotations

@@ -30,6 +30,8 @@ jobs:
   tests:
     needs: check
     uses: ./.github/workflows/tests.yml
+    with:
+      full: true
 
   build-sdist:
     needs: check
@@ -139,7 +141,7 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - run: make docs-site
+      - run: make docs
       - uses: actions/upload-pages-artifact@v5
         with:
           path: build/site
@@ -156,7 +158,7 @@ jobs:
         with:
           python-version: "3.13"
       # Unlike in .ci/run, this fails if there are no advisories to read.
-      - run: make audit
+      - run: make dev && .venv/bin/python tests/packaging/dependencies/audit.py
 
   publish-package:
     needs: [tests, audit, build-sdist, build-wheels, build-image, build-chart, build-site]

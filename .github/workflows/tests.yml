@@ -4,25 +4,34 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *" # every night, with the slow checks
   workflow_call:
+    inputs:
+      full:
+        description: Also run the slow checks
+        type: boolean
+        default: false
 
 permissions:
   contents: read
 
 concurrency:
-  group: tests-${{ github.ref }}
+  group: tests-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   linux:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    env:
+      FULL: ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
           fetch-depth: 0 # for the version
-      # `make test-versions` uses each Python that it finds. The last one runs everything else.
+      # The test of other versions uses each Python that it finds. The last one runs everything else.
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: |
@@ -31,7 +40,9 @@ jobs:
             3.12
             3.11
       - name: Install actionlint
-        run: GOBIN="$RUNNER_TEMP/bin" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+        if: env.FULL
+        run: |
+          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge actionlint
       # Docker makes the kernel drop forwarded packets, which can include those on the bridge of `make chaos`.
       - name: Let network namespaces reach each other
         run: sudo iptables --policy FORWARD ACCEPT
@@ -39,7 +50,7 @@ jobs:
       - name: Run all checks
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          sudo env "PATH=$RUNNER_TEMP/bin:$PATH" PYTHON=python3.11 .ci/run
+          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 .ci/run "$FULL"
 
   macos:
     runs-on: macos-15
@@ -52,7 +63,7 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - run: make test-macos
+      - run: make dev && .venv/bin/python tests/packaging/imitation/macos/run.py --native
 
   windows:
     runs-on: windows-latest

@@ -22,7 +22,7 @@ WORKDIR /source
 COPY . .
 # The build sees no git tag. Without this argument, Klamm calls its version 0+unknown.
 ARG KLAMM_VERSION
-# Only what the locks name (`make lock`). Without isolation, a build fetches nothing more.
+# Only what the locks name (tests/packaging/dependencies/lock.py). Without isolation, a build fetches nothing more.
 # The wheel is built in an environment of its own, so that mypy stays out of the image.
 RUN lock="$([ "$KLAMM_COMPILE" = 0 ] && echo build || echo compile)-requirements.txt" \
  && python3 -m venv /opt/builder \

@@ -3,7 +3,7 @@
 At the end it becomes one of this build for good, and metadata.version is raised. Once, brokers and controllers share
 their processes, and once they do not.
 
-    make test-upgrade BEFORE=<commit>
+    BEFORE=<commit> .venv/bin/pytest tests/contract/rolling_upgrade.py
 
 No acked record is lost, doubled or reordered, committed offsets stay, and no client gives up a record. A transaction is
 open during each exchange, and ends as its producer wants. If the earlier build has no share groups, they are refused

@@ -26,4 +26,4 @@ def test_the_page_shows_what_comes_back() -> None:
     with new_cluster() as cluster:
         over_kafka, over_grpc = asyncio.run(outcomes_of_klamm(cluster))
     text = PAGE.read_text(encoding="utf-8")
-    assert page(text, over_kafka, over_grpc, recorded()) == text, "run: make access-table"
+    assert page(text, over_kafka, over_grpc, recorded()) == text, "run: python -m contract.access_by_request"

@@ -205,7 +205,7 @@ def seen(log: PartitionLog) -> list[tuple[int, bytes | None]]:
 
 def test_kafka_answers_each_request_as_the_page_about_access_says(kafka: ApacheKafka) -> None:
     """Klamm is compared with a record of these responses, because not every machine has Java."""
-    assert asyncio.run(outcomes_of_kafka(kafka)) == recorded(), "run: make access-table"
+    assert asyncio.run(outcomes_of_kafka(kafka)) == recorded(), "run: python -m contract.access_by_request"
     assert f"Apache Kafka {version()} " in PAGE.read_text(encoding="utf-8")
 
 

@@ -1,6 +1,6 @@
 """Special cases for client libraries (`broker/kafka/client_library.py`) that need a fault at an exact moment.
 
-`make holes` switches each case off, and checks that its test fails.
+`python -m campaigns.holes` switches each case off, and checks that its test fails.
 """
 
 from __future__ import annotations

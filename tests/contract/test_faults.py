@@ -1,7 +1,7 @@
 """kill -9 of leaders, coordinators and bootstrap brokers while each client produces and consumes in groups.
 
 No acked record is lost or duplicated, every group continues, and committed offsets stay committed. One round kills one
-broker of each kind; `make contract-long` sets KLAMM_CONTRACT_ROUNDS for many rounds.
+broker of each kind; set KLAMM_CONTRACT_ROUNDS for many rounds.
 """
 
 from __future__ import annotations

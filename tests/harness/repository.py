@@ -1,4 +1,6 @@
-"""Where the repository is. `klamm.__file__` does not tell: in `make test-compiled` it leads to an installed copy."""
+"""Where the repository is. `klamm.__file__` does not tell: in tests of the compiled build it leads to an installed
+copy.
+"""
 
 from __future__ import annotations
 

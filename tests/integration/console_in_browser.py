@@ -1,4 +1,4 @@
-"""The console in a real browser, with a cluster of its own. `make test-console` runs it; it needs Chromium.
+"""The console in a real browser, with a cluster of its own. It needs Chromium, playwright and pillow.
 
 With PICTURES=DIRECTORY, it also saves the pictures of the documentation there.
 """

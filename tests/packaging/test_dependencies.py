@@ -29,7 +29,9 @@ def test_the_locks_have_only_pins_with_hashes_and_all_that_the_project_needs() -
         assert PIN.sub("", text) == "", "no option and no address of an index"
         pinned = dict(PIN.findall(text))
         for each in map(Requirement, needed):
-            assert each.specifier.contains(pinned.get(canonicalize_name(each.name), "0")), f"{each}: run make lock"
+            assert each.specifier.contains(pinned.get(canonicalize_name(each.name), "0")), (
+                f"{each}: run dependencies/lock.py"
+            )
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The nodes that tests start run the build that is under test. In `make test-compiled`, that is the compiled one."""
+"""The nodes that tests start run the build that is under test. With run_compiled.py, that is the compiled one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_the_tests_the_command_and_all_nodes_run_the_expected_build() -> None:
     check(BUILD)
 
 
-@pytest.mark.skipif("EXPECTED_BUILD" not in os.environ, reason="only make test-compiled expects a build")
+@pytest.mark.skipif("EXPECTED_BUILD" not in os.environ, reason="only run_compiled.py expects a build")
 @pytest.mark.parametrize("program", ["klamm.broker", "klamm.controller", "klamm.deploy.node"])
 def test_so_does_a_node_with_another_folder_and_no_variables(program: str, tmp_path: Path) -> None:
     printed = subprocess.check_output([sys.executable, "-m", program, "--version"], cwd=tmp_path, env={}, text=True)

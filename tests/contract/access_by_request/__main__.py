@@ -1,9 +1,8 @@
-"""`make access-table`: sends every request to Klamm and to Apache Kafka, and writes
-docs/reference/access-by-request.md.
-"""
+"""Sends every request to Klamm and to Apache Kafka, and writes docs/reference/access-by-request.md. Needs Java."""
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 from contextlib import closing
 
@@ -24,4 +23,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__).parse_args()
     main()

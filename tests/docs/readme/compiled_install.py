@@ -1,5 +1,4 @@
-"""The compiled install of docs/reference/builds.md, in a new environment. It takes minutes: `make
-test-compiled-install` runs it.
+"""The compiled install of docs/reference/builds.md, in a new environment. It takes minutes; `.ci/run --full` runs it.
 
 With `COMPILED_COPY=folder` the compiled package is copied there, so that its tests need not compile it again.
 """

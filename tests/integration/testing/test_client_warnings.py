@@ -1,7 +1,7 @@
 """Real clients get the warning for their mistake, and correct ones get none, whatever a test does to them.
 
-`make test-client-warnings` runs every mistake, and every correct program under every disturbance. Otherwise only a few
-run: tests/unit/testing/client_warnings/ has the details of each rule.
+With ALL_CLIENT_WARNINGS=1, this runs every mistake, and every correct program under every disturbance. Otherwise only a
+few run: tests/unit/testing/client_warnings/ has the details of each rule.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Programs, interrupting faults and the explorer, with a real cluster. `make explore-shop` tries all planted bugs."""
+"""Programs, interrupting faults and the explorer, with a real cluster."""
 
 from __future__ import annotations
 

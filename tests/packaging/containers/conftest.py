@@ -26,7 +26,7 @@ OTHER_FILES: Final = (".dockerignore", "LICENSE", "README.md", "publication.toml
 def docker_client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[docker.DockerClient]:
     """A client of a new daemon. `DOCKER_HOST` leads there, too."""
     if WHEELS is None:
-        pytest.skip("run these tests with make test-containers")
+        pytest.skip("run these tests with tests/packaging/containers/run.py")
     folder = tmp_path_factory.mktemp("docker")
     address = f"unix://{folder}/socket"
     command = ["dockerd", f"--host={address}", f"--pidfile={folder}/pid", f"--data-root={folder}/data"]

@@ -1,4 +1,4 @@
-"""`make test-containers`: builds the container image and tests it with real containers.
+"""Builds the container image and tests it with real containers.
 
 It needs root and Debian or Ubuntu with docker.io, iproute2, gcc and python3-dev.
 Without docker compose or Helm, their tests are skipped.
@@ -9,6 +9,7 @@ as the network of the tests leads nowhere.
 
 from __future__ import annotations
 
+import argparse
 import os
 import shutil
 import subprocess
@@ -39,6 +40,7 @@ def why_not() -> str | None:
 
 def main(arguments: list[str]) -> int:
     """Runs the tests; returns pytest's exit code. The arguments are pytest's."""
+    argparse.ArgumentParser(description=__doc__, epilog="Arguments are passed to pytest.").parse_known_args(arguments)
     reason = why_not()
     if reason is not None:
         print(f"The container tests need {reason}.", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""`make audit`: asks PyPI, with pip-audit, whether a package of the container image has a known vulnerability.
+"""Asks PyPI, with pip-audit, whether a package of the container image has a known vulnerability.
 
 Exit code 0: none is known. 1: one is. 2: nothing is known, because no advisories can be had here. With
 `--allow-offline`, that last case is said as loudly, but ends with 0.
@@ -9,6 +9,7 @@ found" and ends with 0. So it is first asked about a version that is known to be
 
 from __future__ import annotations
 
+import argparse
 import json
 import subprocess
 import sys
@@ -42,12 +43,15 @@ def pip_audit(requirements: str) -> list[Package]:
 
 def main(arguments: Sequence[str], ask: Callable[[str], list[Package]] = pip_audit) -> int:
     """Prints the verdict; returns the exit code."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--allow-offline", action="store_true", help="exit with 0 if no advisories are available")
+    allow_offline = parser.parse_args(arguments).allow_offline
     if not any(package.get("vulns") for package in ask(VULNERABLE)):
         print(
             f"NOT AUDITED: no advisories can be had here, not even those for {VULNERABLE}. The packages of the image "
-            "may have known vulnerabilities. Run `make audit` on a machine that reaches pypi.org."
+            "may have known vulnerabilities. Run the audit on a machine that reaches pypi.org."
         )
-        return 0 if "--allow-offline" in arguments else 2
+        return 0 if allow_offline else 2
     reports = [ask(lock.read_text()) for lock in LOCKS]
     packages = [package for report in reports for package in report]
     problems = [f"{each['name']} was not audited: {each['skip_reason']}" for each in packages if "vulns" not in each]

@@ -1,4 +1,4 @@
-"""`make test-versions`: Klamm with the lowest versions of its dependencies that pyproject.toml allows, and the newest.
+"""Tests Klamm with the lowest versions of its dependencies that pyproject.toml allows, and the newest.
 
 The lowest are tested with the oldest supported Python, because newer ones need newer packages. The newest are tested
 with every other supported Python that this machine has. Each has an environment of its own in a temporary folder, with
@@ -7,6 +7,7 @@ Klamm installed as its users would install it, and runs the tests in `TESTS`.
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
 import shutil
@@ -71,6 +72,7 @@ class Environment(NamedTuple):
 
 
 def main() -> int:
+    argparse.ArgumentParser(description=__doc__).parse_args()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     with tempfile.TemporaryDirectory(prefix="klamm-versions-") as name:
         folder = Path(name)

@@ -1,4 +1,4 @@
-"""No job is lost under random faults: short histories of a share group. `make simulate-queues` runs many more."""
+"""No job is lost under random faults: short histories of a share group. `make simulate` runs many more."""
 
 from __future__ import annotations
 

@@ -1,0 +1,37 @@
+"""Updates the versions and hashes of the container image's packages, so that they fit pyproject.toml."""
+
+from __future__ import annotations
+
+import argparse
+import runpy
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parents[3]
+# Without a header and annotations, a lock does not name the index that this machine uses.
+_OPTIONS: Final = "--quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--upgrade", action="store_true", help="take the newest version of every package")
+    upgrade = ["--upgrade"] if parser.parse_args().upgrade else []
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    extras, to_build = settings["project"]["optional-dependencies"], settings["build-system"]["requires"]
+    setup_constant = runpy.run_path(str(ROOT / "tests" / "harness" / "repository.py"))["setup_constant"]
+    locks = {
+        "requirements.txt": [*settings["project"]["dependencies"], *extras["console"], *extras["registry"]],
+        "build-requirements.txt": to_build,
+        "compile-requirements.txt": [*to_build, *setup_constant("BUILD_REQUIREMENTS")],
+    }
+    for name, requirements in locks.items():
+        command = [Path(sys.executable).with_name("uv"), "pip", "compile", *_OPTIONS.split(), *upgrade, "-"]
+        output = ROOT / "deploy" / "image" / name
+        subprocess.run([*command, "--output-file", output], input="\n".join(requirements), text=True, check=True)
+
+
+if __name__ == "__main__":
+    main()
