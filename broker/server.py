@@ -97,7 +97,7 @@ from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
 from .shares.coordinator_store import CoordinatorStore
 from .shares.leader_answers import LeaderAnswers
-from .shares.lender import LocalLender
+from .shares.partition_manager import SharePartitionManager
 from .shares.state_requests import AskBroker, ask_over
 from .transactions.subsystem import TransactionSubsystem
 from .workers.no_workers import NoWorkers
@@ -218,7 +218,7 @@ class BrokerServer:
 
     def _end_waits(self) -> None:
         self._replica_manager.reader.end_waits()
-        self._lender.end_waits()
+        self._share_manager.end_waits()
 
     async def _start_testing(self, agent: Agent) -> None:
         from .faults.group_commands import GroupCommands
@@ -234,7 +234,7 @@ class BrokerServer:
             replicas=self._replica_manager,
             groups=self._groups,
             transactions=self._transactions.coordinator,
-            lender=self._lender,
+            share_manager=self._share_manager,
             is_connected=self._is_connected,
         )
         self._moved_time.start()
@@ -564,7 +564,7 @@ class BrokerServer:
             is_connected=self._is_connected,
             ask_broker=ask_broker,
         )
-        self._build_lender(ask_broker, commands)
+        self._build_share_manager(ask_broker, commands)
         self._transactions.build(
             config=config.transactions,
             appender=self._replica_manager.appender,
@@ -576,8 +576,8 @@ class BrokerServer:
         )
         self._register_services(commands, producer_ids, connections)
 
-    def _build_lender(self, ask_broker: AskBroker, commands: AdminCommands) -> None:
-        self._lender = LocalLender(
+    def _build_share_manager(self, ask_broker: AskBroker, commands: AdminCommands) -> None:
+        self._share_manager = SharePartitionManager(
             replicas=self._replica_manager,
             store=CoordinatorStore(
                 self._groups.coordinator_of, ask_broker, self._groups.write_share_state, self._clock
@@ -590,8 +590,8 @@ class BrokerServer:
             sessions_max=self._config.groups.share.max_share_sessions,
             on_fatal=self._fail,
         )
-        self._metadata.add_listener(self._lender.metadata_applied)
-        answers = LeaderAnswers(self._replica_manager, self._lender, lambda: self._metadata.image)
+        self._metadata.add_listener(self._share_manager.metadata_applied)
+        answers = LeaderAnswers(self._replica_manager, self._share_manager, lambda: self._metadata.image)
         self._forwarder.service.handlers["share_state"] = StateService(self._groups, answers).handle
 
     def _prepare_dynamic_config(self, certificates: Certificates | None, connections: ConnectionWatch) -> None:
@@ -695,7 +695,7 @@ class BrokerServer:
             log_dirs=self._log_dirs,
             producer_ids=producer_ids,
             groups=self._groups,
-            lender=self._lender,
+            share_manager=self._share_manager,
             transactions=self._transactions.coordinator,
             marker_writer=self._transactions.writer,
             verifier=self._transactions.verifier,
@@ -714,7 +714,7 @@ class BrokerServer:
             partitions=self._replica_manager.partitions,
             log_dirs=self._log_dirs,
             groups=self._groups,
-            lender=self._lender,
+            share_manager=self._share_manager,
             request_times=self._kafka_context.request_times,
             fetch_sessions=self._kafka_context.fetch_sessions,
             connections=dict if self._kafka is None else self._kafka.connection_counts,
@@ -734,7 +734,7 @@ class BrokerServer:
         )
 
     def _register_records(self) -> None:
-        self._jobs = JobStreams(self._forwarder, self._groups, self._lender)
+        self._jobs = JobStreams(self._forwarder, self._groups, self._share_manager)
         self._metadata.add_listener(self._jobs.metadata_applied)
         times = self._kafka_context.request_times
         self._records = self._make_records(self._service, self._forwarder, self._jobs, self._clock, times)
@@ -862,7 +862,7 @@ class BrokerServer:
         with _logged_if_slow("transactions"):
             await self._transactions.shutdown()
         with _logged_if_slow("groups"):
-            await self._lender.shutdown()
+            await self._share_manager.shutdown()
             await self._groups.shutdown()
         with _logged_if_slow("replicas"):
             await self._replica_manager.shutdown()

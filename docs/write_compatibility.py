@@ -30,7 +30,7 @@ _REMARKS: Final = {
     "fetch": "with fetch sessions (KIP-227), closest replica (KIP-392) and leader hints (KIP-951)",
     "consumer_group_heartbeat": "KIP-848; see [Consumer groups](../internals/consumer-groups.md)",
     "share_group_heartbeat": "KIP-932; the response to a join has the partitions",
-    "share_fetch": "ignores the batch size; may send only the lent part of a large batch",
+    "share_fetch": "ignores the batch size; may send only the acquired part of a large batch",
     "streams_group_heartbeat": "KIP-1071; see [Kafka Streams](../internals/consumer-groups.md#kafka-streams)",
     "get_telemetry_subscriptions": "returns an empty subscription (KIP-714)",
     "push_telemetry": "checks the metrics and ignores them (KIP-714)",

@@ -20,10 +20,10 @@ class SeenPartition:
     partition: int | None = None
     offset: int | None = None
     """Produce: the offset that the first record got. Fetch: the offset asked for. Commits: the offset committed.
-    OffsetFetch and ListOffsets: the offset returned. ShareFetch: the first offset lent."""
+    OffsetFetch and ListOffsets: the offset returned. ShareFetch: the first offset acquired."""
     records: int = 0
     """Produce: the number of records sent. Fetch: the number of offsets from `offset` to the end of the response.
-    ShareFetch: the number of offsets lent."""
+    ShareFetch: the number of offsets acquired."""
     error: str | None = None
     """Kafka's name of the error in the response, such as "NOT_LEADER_OR_FOLLOWER"."""
     timestamp: int | None = None

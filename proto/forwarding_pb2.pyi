@@ -53,7 +53,7 @@ class ForwardedRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
-    class Borrow(_message.Message):
+    class OpenSession(_message.Message):
         """Opens a member's share session at a leader, or changes its partitions."""
 
         DESCRIPTOR: _descriptor.Descriptor
@@ -143,7 +143,7 @@ class ForwardedRequest(_message.Message):
     READ_FIELD_NUMBER: _builtins.int
     WAIT_FIELD_NUMBER: _builtins.int
     HEARTBEAT_FIELD_NUMBER: _builtins.int
-    BORROW_FIELD_NUMBER: _builtins.int
+    OPEN_SESSION_FIELD_NUMBER: _builtins.int
     TAKE_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGE_FIELD_NUMBER: _builtins.int
     CLOSE_SESSION_FIELD_NUMBER: _builtins.int
@@ -168,7 +168,7 @@ class ForwardedRequest(_message.Message):
     @_builtins.property
     def heartbeat(self) -> Global___ForwardedHeartbeat: ...
     @_builtins.property
-    def borrow(self) -> Global___ForwardedRequest.Borrow: ...
+    def open_session(self) -> Global___ForwardedRequest.OpenSession: ...
     @_builtins.property
     def take(self) -> Global___ForwardedRequest.Take: ...
     @_builtins.property
@@ -184,18 +184,18 @@ class ForwardedRequest(_message.Message):
         read: Global___ForwardedRead | None = ...,
         wait: Global___ForwardedRead | None = ...,
         heartbeat: Global___ForwardedHeartbeat | None = ...,
-        borrow: Global___ForwardedRequest.Borrow | None = ...,
+        open_session: Global___ForwardedRequest.OpenSession | None = ...,
         take: Global___ForwardedRequest.Take | None = ...,
         acknowledge: Global___ForwardedRequest.Acknowledge | None = ...,
         close_session: _builtins.str = ...,
         share_state: _share_state_pb2.ShareStateRequest | None = ...,
         lost_take: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "borrow", b"borrow", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "open_session", b"open_session", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "borrow", b"borrow", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "number", b"number", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "number", b"number", "open_session", b"open_session", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "borrow", "take", "acknowledge", "close_session", "share_state"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 

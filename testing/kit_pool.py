@@ -82,7 +82,7 @@ class KitPool:
                     stack.callback(relay.close)
 
     @contextlib.contextmanager
-    def lend(self, options: ClusterOptions) -> Iterator[Kit]:
+    def acquire(self, options: ClusterOptions) -> Iterator[Kit]:
         """A kit that is as new, for one test."""
         if options.isolated:
             with contextlib.closing(self._start(options)) as kit:

@@ -174,7 +174,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             options = replace(pool.options, isolated="klamm_isolated" in request.fixturenames)
             for mark in reversed(list(request.node.iter_markers("klamm"))):
                 options = options.marked(mark.args, mark.kwargs)
-            kit = request.node.stash[KIT] = stack.enter_context(pool.lend(options))
+            kit = request.node.stash[KIT] = stack.enter_context(pool.acquire(options))
         stack.enter_context(_environment(kit.environment()))
         _watch(request.node, kit.cluster)
         yield kit

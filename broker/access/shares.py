@@ -12,13 +12,13 @@ from ...cluster.image import MetadataImage
 from ...cluster.security.acls import Operation
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
-from ..shares.lending import Acknowledgement, Acquisition, FetchLimits
+from ..shares.delivery import Acknowledgement, Acquisition, FetchLimits
 from .client import Client
 from .partitions import ClientPartitions
 
 if TYPE_CHECKING:
-    from ..shares.borrower import LocalBorrower
-    from ..shares.lender import LocalLender
+    from ..shares.partition_manager import SharePartitionManager
+    from ..shares.share_member import ShareMember
 
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 _REFUSED_WAIT_MS: Final = 100
@@ -26,14 +26,18 @@ _REFUSED_WAIT_MS: Final = 100
 
 
 class ClientShares:
-    """Has the methods of `LocalLender` and `LocalBorrower` that clients may call."""
+    """Has the methods of `SharePartitionManager` and `ShareMember` that clients may call."""
 
-    __slots__ = ("_client", "_image", "_is_free", "_lender", "_partitions")
+    __slots__ = ("_client", "_image", "_is_free", "_partitions", "_share_manager")
 
     def __init__(
-        self, lender: LocalLender, client: Client, partitions: ClientPartitions, image: Callable[[], MetadataImage]
+        self,
+        share_manager: SharePartitionManager,
+        client: Client,
+        partitions: ClientPartitions,
+        image: Callable[[], MetadataImage],
     ) -> None:
-        self._lender = lender
+        self._share_manager = share_manager
         self._client = client
         self._is_free = client.is_free
         self._partitions = partitions
@@ -43,9 +47,9 @@ class ClientShares:
         """GROUP_AUTHORIZATION_FAILED, or NONE if the client may be a member. Ask at each request."""
         return ErrorCode.NONE if self._is_free else self._client.group_error(Operation.READ, group_id)
 
-    def open(self, group_id: str, member_id: str) -> LocalBorrower | ErrorCode:
-        """See `Lender.open`."""
-        return self.group_error(group_id) or self._lender.open(group_id, member_id)
+    def open(self, group_id: str, member_id: str) -> ShareMember | ErrorCode:
+        """See `SharePartitionManager.open`."""
+        return self.group_error(group_id) or self._share_manager.open(group_id, member_id)
 
     def unreadable(self, partitions: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
         """Those of the partitions that the client may not read. A topic that this broker does not know has no name to
@@ -56,30 +60,30 @@ class ClientShares:
         return {each for each in partitions if each.topic_id in names and not may_read(names[each.topic_id])}
 
     async def acquire(
-        self, borrower: LocalBorrower, partitions: Collection[TopicIdPartition], limits: FetchLimits
+        self, member: ShareMember, partitions: Collection[TopicIdPartition], limits: FetchLimits
     ) -> list[Acquisition]:
-        """See `LocalBorrower.acquire_from`."""
+        """See `ShareMember.acquire_from`."""
         if self._is_free:
-            return await borrower.acquire_from(partitions, limits)
+            return await member.acquire_from(partitions, limits)
         refused = self.unreadable(partitions)
         readable = [each for each in partitions if each not in refused] if refused else partitions
         if refused and not readable:
             limits = limits._replace(max_wait_ms=min(limits.max_wait_ms, _REFUSED_WAIT_MS))
-        got = await borrower.acquire_from(readable, limits)
+        got = await member.acquire_from(readable, limits)
         if got:
-            lent = [each.partition for each in got]
-            revoked = set(lent) if self.group_error(borrower.group_id) else self.unreadable(lent)
-            borrower.give_back([each for each in got if each.partition in revoked])
+            acquired = [each.partition for each in got]
+            revoked = set(acquired) if self.group_error(member.group_id) else self.unreadable(acquired)
+            member.give_back([each for each in got if each.partition in revoked])
             got = [each for each in got if each.partition not in revoked]
             refused |= revoked
         return got + [Acquisition(each, _TOPIC) for each in sorted(refused)]
 
     async def acknowledge(
-        self, borrower: LocalBorrower, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
+        self, member: ShareMember, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
     ) -> dict[TopicIdPartition, ErrorCode]:
-        """See `Borrower.acknowledge`."""
+        """See `ShareMember.acknowledge`."""
         refused = self.unreadable(acknowledgements)
         if not refused:
-            return await borrower.acknowledge(acknowledgements)
+            return await member.acknowledge(acknowledgements)
         allowed = {partition: each for partition, each in acknowledgements.items() if partition not in refused}
-        return await borrower.acknowledge(allowed) | dict.fromkeys(sorted(refused), _TOPIC)
+        return await member.acknowledge(allowed) | dict.fromkeys(sorted(refused), _TOPIC)

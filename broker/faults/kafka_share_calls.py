@@ -137,10 +137,10 @@ def _acknowledged(partition: Any) -> Iterator[tuple[int, int, str]]:
 def _answered(asked: SeenPartition, result: Any) -> SeenPartition:
     if result is None:
         return asked
-    lent = getattr(result, "acquired_records", ())
+    acquired = getattr(result, "acquired_records", ())
     return replace(
         asked,
         error=error_name(result.error_code or getattr(result, "acknowledge_error_code", 0)),
-        offset=lent[0].first_offset if lent else None,
-        records=sum(each.last_offset - each.first_offset + 1 for each in lent),
+        offset=acquired[0].first_offset if acquired else None,
+        records=sum(each.last_offset - each.first_offset + 1 for each in acquired),
     )

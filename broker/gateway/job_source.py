@@ -76,7 +76,7 @@ class JobSource:
             return
         self._partitions = partitions
         if self._session is not None:
-            self._session.link.tell(self._borrow(self._session))
+            self._session.link.tell(self._open_request(self._session))
 
     def close(self) -> None:
         """Releases all jobs that were taken here. Those that are still on their way here lose no attempt."""
@@ -110,20 +110,20 @@ class JobSource:
     async def _open(self) -> Session:
         session = self._session = Session(self._links.to(self._leader), uuid.uuid4().hex)
         try:
-            await ask(session.link, self._borrow(session), _RESPONSE_MS)
+            await ask(session.link, self._open_request(session), _RESPONSE_MS)
         except KafkaError:
             self.close()
             raise
         return session
 
-    def _borrow(self, session: Session) -> ForwardedRequest:
-        borrow = ForwardedRequest.Borrow(
+    def _open_request(self, session: Session) -> ForwardedRequest:
+        request = ForwardedRequest.OpenSession(
             session_id=session.session_id,
             group_id=self._taker.group_id,
             member_id=self._taker.member_id,
             partitions=self._partitions,
         )
-        return ForwardedRequest(borrow=borrow)
+        return ForwardedRequest(open_session=request)
 
     async def _take_large(self, session: Session, max_bytes: int, room_bytes: int) -> None:
         async with reserved(self._taker.caller.memory, room_bytes):

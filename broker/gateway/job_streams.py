@@ -16,7 +16,7 @@ from .leases import Leases
 from .membership import Heartbeats
 
 if TYPE_CHECKING:
-    from ..shares.lender import LocalLender
+    from ..shares.partition_manager import SharePartitionManager
     from .held_jobs import Timed
     from .job_stream import JobStream
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 class JobStreams:
     """Call `metadata_applied` for each new image, and `shutdown` at the end."""
 
-    def __init__(self, forwarder: Forwarder, groups: GroupCoordinator, lender: LocalLender) -> None:
+    def __init__(self, forwarder: Forwarder, groups: GroupCoordinator, share_manager: SharePartitionManager) -> None:
         self._forwarder = forwarder
         self._groups = groups
         self._streams: dict[JobStream, None] = {}
-        leases = Leases(lender, forwarder)
+        leases = Leases(share_manager, forwarder)
         forwarder.service.handlers.update(
             heartbeat=Heartbeats(groups, forwarder.links).heartbeat,
-            borrow=leases.borrow,
+            open_session=leases.open_session,
             take=leases.take,
             acknowledge=leases.acknowledge,
             close_session=leases.close_session,

@@ -18,11 +18,11 @@ from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
 from ..peers.leader import RECORD_OVERHEAD_BYTES
 from ..peers.service import Held
-from ..shares.lending import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
+from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
 
 if TYPE_CHECKING:
-    from ..shares.borrower import LocalBorrower
-    from ..shares.lender import LocalLender
+    from ..shares.partition_manager import SharePartitionManager
+    from ..shares.share_member import ShareMember
 
 _log: Final = BoundedLog(logging.getLogger(__name__))
 
@@ -33,17 +33,17 @@ _REFUSALS: Final = (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST)
 class Leases:
     """One per broker. Its public methods are handlers of `ForwardingService`."""
 
-    def __init__(self, lender: LocalLender, forwarder: Forwarder) -> None:
-        self._lender = lender
+    def __init__(self, share_manager: SharePartitionManager, forwarder: Forwarder) -> None:
+        self._share_manager = share_manager
         self._forwarder = forwarder
 
-    async def borrow(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
-        asked = request.borrow
+    async def open_session(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
+        asked = request.open_session
         if asked.session_id not in held:
-            borrower = self._lender.open(asked.group_id, asked.member_id)
-            if isinstance(borrower, ErrorCode):
-                raise error_for(borrower)
-            held[asked.session_id] = _Lease(borrower, self._forwarder)
+            member = self._share_manager.open(asked.group_id, asked.member_id)
+            if isinstance(member, ErrorCode):
+                raise error_for(member)
+            held[asked.session_id] = _Lease(member, self._forwarder)
         _lease(held, asked.session_id).set_partitions(asked.partitions)
         return ForwardedResponse()
 
@@ -66,14 +66,14 @@ class Leases:
 
 def _lease(held: Held, session_id: str) -> _Lease:
     lease = held.get(session_id)
-    if not isinstance(lease, _Lease) or lease.borrower.is_closed:
+    if not isinstance(lease, _Lease) or lease.member.is_closed:
         raise ShareSessionNotFoundError
     return lease
 
 
 class _Lease:
-    def __init__(self, borrower: LocalBorrower, forwarder: Forwarder) -> None:
-        self.borrower: Final = borrower
+    def __init__(self, member: ShareMember, forwarder: Forwarder) -> None:
+        self.member: Final = member
         self._forwarder = forwarder
         self._topics: dict[TopicIdPartition, str] = {}
         self._partitions: dict[tuple[str, int], TopicIdPartition] = {}
@@ -82,37 +82,37 @@ class _Lease:
         self._last_jobs: list[Acquisition] = []  # without their batches
 
     def close(self) -> None:
-        self.borrower.close()
+        self.member.close()
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
         before = self._topics
         self._topics = {TopicIdPartition(topic_id_of(each.topic_id), each.partition): each.topic for each in partitions}
         self._partitions = {(topic, name.partition): name for name, topic in self._topics.items()}
-        self.borrower.change_partitions(self._topics, [name for name in before if name not in self._topics])
+        self.member.change_partitions(self._topics, [name for name in before if name not in self._topics])
 
     async def take(self, asked: ForwardedRequest.Take) -> ForwardedResponse:
         limits = FetchLimits(asked.max_records, True, asked.max_bytes, 1, asked.max_wait_ms)
         async with self._taking:
             self._last_take, self._last_jobs = asked.number, []
-            acquisitions = await self.borrower.acquire(limits)
-            jobs = _Jobs(asked, self.borrower.lock_duration_ms)
+            acquisitions = await self.member.acquire(limits)
+            jobs = _Jobs(asked, self.member.lock_duration_ms)
             try:
                 unsent = await self._decode_all(acquisitions, jobs)
             except asyncio.CancelledError:
-                self.borrower.give_back(acquisitions)
+                self.member.give_back(acquisitions)
                 raise
             if unsent:  # it must begin before `take_back` goes on
-                self._forwarder.links.spawn(self.borrower.acknowledge(unsent))
+                self._forwarder.links.spawn(self.member.acknowledge(unsent))
         for warning in jobs.response.warnings:
-            _log.warning("job_not_decoded group=%r problem=%r", self.borrower.group_id, warning)
+            _log.warning("job_not_decoded group=%r problem=%r", self.member.group_id, warning)
         return jobs.response
 
     async def take_back(self, number: int) -> None:
         """The jobs of this `take` have reached nobody, so their delivery does not count. It may still be running."""
-        self.borrower.end_wait()
+        self.member.end_wait()
         async with self._taking:
             if number == self._last_take:
-                self.borrower.give_back(self._last_jobs)
+                self.member.give_back(self._last_jobs)
 
     async def _decode_all(
         self, acquisitions: Sequence[Acquisition], jobs: _Jobs
@@ -159,10 +159,10 @@ class _Lease:
         for name, each in zip(names, singles, strict=True):
             if name is not None:
                 grouped[name].append(each)
-        found = await self.borrower.acknowledge({name: sorted(each, key=_offset) for name, each in grouped.items()})
+        found = await self.member.acknowledge({name: sorted(each, key=_offset) for name, each in grouped.items()})
         errors = [ErrorCode.INVALID_RECORD_STATE if name is None else found[name] for name in names]
         again = {
-            place: self.borrower.acknowledge({name: [singles[place]]})
+            place: self.member.acknowledge({name: [singles[place]]})
             for place, name in enumerate(names)
             if name is not None and len(grouped[name]) > 1 and errors[place] in _REFUSALS
         }

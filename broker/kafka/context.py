@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from ..log.disks.log_dirs import LogDirs
     from ..replication.transactions.verification import TransactionVerifier
     from ..security.sasl.plain import PasswordChecker
-    from ..shares.lender import LocalLender
+    from ..shares.partition_manager import SharePartitionManager
     from ..transactions.coordinator import TransactionCoordinator
     from ..transactions.marker_writer import MarkerWriter
 
@@ -64,7 +64,7 @@ class BrokerContext:
     log_dirs: LogDirs
     producer_ids: ProducerIds
     groups: GroupCoordinator
-    lender: LocalLender
+    share_manager: SharePartitionManager
     transactions: TransactionCoordinator
     marker_writer: MarkerWriter
     verifier: TransactionVerifier
@@ -114,7 +114,7 @@ class RequestContext(ClientView):
     @property
     def shares(self) -> ClientShares:
         if self._shares is None:
-            self._shares = ClientShares(self.broker.lender, self.rights, self.partitions, self.broker.image)
+            self._shares = ClientShares(self.broker.share_manager, self.rights, self.partitions, self.broker.image)
         return self._shares
 
     @property

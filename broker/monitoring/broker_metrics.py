@@ -16,7 +16,7 @@ from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
 from ..membership.lifecycle import BrokerLifecycle, BrokerState
 from ..replication.partitions import Partitions
-from ..shares.lender import LocalLender
+from ..shares.partition_manager import SharePartitionManager
 from .group_metrics import group_families
 from .partition_metrics import partition_families, replica_families, traffic_families
 from .queue_metrics import QueueMetrics
@@ -44,7 +44,7 @@ class BrokerMetrics:
         partitions: Partitions,
         log_dirs: LogDirs,
         groups: GroupCoordinator,
-        lender: LocalLender,
+        share_manager: SharePartitionManager,
         request_times: Mapping[str, Histogram],
         fetch_sessions: Sized,
         connections: Callable[[], Mapping[str, int]],
@@ -60,7 +60,7 @@ class BrokerMetrics:
         self._partitions = partitions
         self._log_dirs = log_dirs
         self._groups = groups
-        self._lender = lender
+        self._share_manager = share_manager
         self._request_times = request_times
         self._fetch_sessions = fetch_sessions
         self._connections = connections
@@ -119,7 +119,7 @@ class BrokerMetrics:
             "Fetch sessions of consumers (KIP-227).",
             len(self._fetch_sessions),
         )
-        yield from share_families(self._lender)
+        yield from share_families(self._share_manager)
         yield from self._requests()
         yield from self._security()
         if self._per_partition:

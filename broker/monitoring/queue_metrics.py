@@ -17,7 +17,7 @@ from ..groups.group_request import GroupType
 from .partition_metrics import labels_of
 
 if TYPE_CHECKING:
-    from ..shares.lending import Progress
+    from ..shares.delivery import Progress
 
 _STATES: Final = ("waiting", "in_work", "delayed", "archiving")
 _GROUPS_AT_ONCE: Final = 16
@@ -53,7 +53,7 @@ class QueueMetrics:
         yield Family(
             "klamm_share_group_lag",
             Kind.GAUGE,
-            "Records that the share group has neither accepted nor given up.",
+            "Records that the share group has neither accepted nor archived.",
             samples(lambda progress: progress.lag),
         )
         yield Family(

@@ -5,33 +5,33 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ...cluster.process.monitoring.metrics import Family, Sample, counter, gauge, label
-from ..shares.lender import LocalLender
-from ..shares.lending import AcknowledgeType
+from ..shares.delivery import AcknowledgeType
+from ..shares.partition_manager import SharePartitionManager
 
 
-def share_families(lender: LocalLender) -> Iterator[Family]:
+def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
     yield gauge(
         "kafka_server_sharesessioncache_sharesessionscount",
         "Members of share groups that read from this broker.",
-        len(lender.borrowers),
+        len(share_manager.members),
     )
     yield gauge(
         "klamm_share_partitions",
         "Partitions whose state this broker has in memory, once for each share group.",
-        len(lender.partitions),
+        len(share_manager.partitions),
     )
     yield counter(
         "kafka_server_sharegroupmetrics_recordacknowledgements_total",
         "Records that members of share groups have acknowledged, by type.",
-        *(Sample(lender.acknowledged[kind], label("ackType", kind.name.title())) for kind in AcknowledgeType),
+        *(Sample(share_manager.acknowledged[kind], label("ackType", kind.name.title())) for kind in AcknowledgeType),
     )
     yield counter(
         "klamm_share_expired_locks_total",
         "Records whose lock has ended before their member acknowledged them.",
-        lender.expired_locks,
+        share_manager.expired_locks,
     )
     yield counter(
         "klamm_share_dropped_records_total",
-        "Records that share groups without a dead-letter topic have given up.",
-        lender.dropped,
+        "Records that share groups without a dead-letter topic have discarded.",
+        share_manager.dropped,
     )

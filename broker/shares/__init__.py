@@ -1,1 +1,1 @@
-"""Share groups at the leader of a partition (KIP-932): which records are lent to whom, and what became of them."""
+"""Share groups at the leader of a partition (KIP-932): which records are delivered to whom, and what became of them."""

@@ -1,4 +1,4 @@
-"""Cuts the records that are lent out of a larger batch. Pure.
+"""Cuts the records that are delivered out of a larger batch. Pure.
 
 Kafka sends the whole batch each time, so a member that takes ten records at a time gets a batch of 1,000 a hundred
 times. An excerpt is what compaction would leave of the batch: the same offsets and timestamps, with fewer records.

@@ -1,4 +1,4 @@
-"""A cache of partly lent batches, so that they are not read and scanned again. Pure."""
+"""A cache of partly delivered batches, so that they are not read and scanned again. Pure."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from ...cluster.group_settings import GroupSettings
     from ..replication.partition import Partition
     from .leased_state import LeasedState
-    from .lender_parts import LenderParts
+    from .manager_parts import ManagerParts
 
 logger = logging.getLogger(__name__)
 
@@ -54,7 +54,7 @@ _DELETED: Final = "the record was deleted before its dead letter was written"
 
 
 class Source(Protocol):
-    """The share partition whose records are given up. `LedPartition` implements it."""
+    """The share partition whose records become dead letters. `LedPartition` implements it."""
 
     settings: GroupSettings
 
@@ -74,10 +74,10 @@ class Source(Protocol):
 
 
 class DeadLetterWriter:
-    """Run `write_all` when the share partition has records that were given up."""
+    """Run `write_all` when the share partition has records that need dead letters."""
 
-    def __init__(self, lender: LenderParts, led: Source) -> None:
-        self._lender = lender
+    def __init__(self, manager: ManagerParts, led: Source) -> None:
+        self._manager = manager
         self._led = led
         self._origin = Origin(led.group_id, led.partition.topic, led.name.partition)
         self._too_large: dict[int, int] = {}  # the sizes of copies that were refused, by offset
@@ -87,7 +87,7 @@ class DeadLetterWriter:
     async def write_all(self) -> None:
         """Returns when no dead letter is left to write."""
         try:
-            while (core := self._led.state.core) is not None and core.given_up():
+            while (core := self._led.state.core) is not None and core.dead_letter_ranges():
                 try:
                     self._show(await self._write(core))
                 except KafkaError as error:
@@ -102,7 +102,7 @@ class DeadLetterWriter:
 
     async def _write(self, core: SharePartition) -> str:
         """Writes what it can. Returns why some letters must wait; "" if none does."""
-        name, image = self._topic_name, self._lender.forwarder.image()
+        name, image = self._topic_name, self._manager.forwarder.image()
         if name == self._origin.topic:
             self._skip_letters(core)
             return ""
@@ -110,7 +110,7 @@ class DeadLetterWriter:
             return problem
         if name not in image.topics:
             await self._create_topic(name)
-            return "" if name in self._lender.forwarder.image().topics else f"The topic {name!r} is being created"
+            return "" if name in self._manager.forwarder.image().topics else f"The topic {name!r} is being created"
         config = image.topic_config(name)
         self._forget_refusals(core, config)
         await self._write_batches(core, image.topics[name], config)
@@ -124,8 +124,8 @@ class DeadLetterWriter:
 
     def _skip_letters(self, core: SharePartition) -> None:
         """The group reads its own dead-letter topic. The records are there already, and new letters would loop."""
-        for first_offset, last_offset, _, _ in core.given_up():
-            logger.info("dead_letters_given_up_again origin=%s offsets=%d-%d", self._origin, first_offset, last_offset)
+        for first_offset, last_offset, _, _ in core.dead_letter_ranges():
+            logger.info("dead_letters_failed_again origin=%s offsets=%d-%d", self._origin, first_offset, last_offset)
             core.archived(first_offset, last_offset)
         self._led.changed()
 
@@ -133,7 +133,7 @@ class DeadLetterWriter:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
-        response = await self._lender.submit(command, _TIMEOUT_MS)
+        response = await self._manager.submit(command, _TIMEOUT_MS)
         outcome = response if response.error_code else response.create_topics.topics[0]
         if outcome.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
             raise error_for(outcome.error_code, outcome.error_message)
@@ -153,7 +153,7 @@ class DeadLetterWriter:
 
     async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
         wants_copies = self._led.settings.errors_deadletterqueue_copy_record_enable
-        for first_offset, last_offset, delivery_count, reason in core.given_up():
+        for first_offset, last_offset, delivery_count, reason in core.dead_letter_ranges():
             copies: dict[int, Record | str] = {}
             for offset in range(first_offset, last_offset + 1):
                 if offset in self._too_large:
@@ -171,7 +171,7 @@ class DeadLetterWriter:
             topic=self._origin.topic, partition=self._origin.partition, offset=offset, max_records=count
         )
         try:
-            read = await self._lender.forwarder.read(request, _BATCH_BYTES, _TIMEOUT_MS)
+            read = await self._manager.forwarder.read(request, _BATCH_BYTES, _TIMEOUT_MS)
         except InvalidRecordError as error:
             return {offset: str(error)}
         if read.next_offset <= offset:
@@ -184,7 +184,7 @@ class DeadLetterWriter:
     async def _write_batches(self, core: SharePartition, topic: TopicImage, config: TopicConfig) -> None:
         target = TopicIdPartition(topic.topic_id, self._origin.partition % len(topic.partitions))
         bytes_max = _limit(config)
-        builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._lender.clock.wall_ms()
+        builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._manager.clock.wall_ms()
         offsets: list[int] = []
         async with aclosing(self._letters(core)) as letters:
             async for offset, *content in letters:
@@ -204,7 +204,7 @@ class DeadLetterWriter:
         else:  # one large copy: its source may have fitted the same limit only because it was compressed
             batch = await in_thread(lambda: build_batch(builder, compression_number("gzip")))
         try:
-            await self._lender.forwarder.append(target, batch, _TIMEOUT_MS)
+            await self._manager.forwarder.append(target, batch, _TIMEOUT_MS)
         except (MessageSizeTooLargeError, RecordListTooLargeError):
             if len(offsets) > 1 or not self._led.settings.errors_deadletterqueue_copy_record_enable:
                 raise
@@ -224,8 +224,8 @@ class DeadLetterWriter:
         if problem:
             logger.warning("dead_letters_wait group=%r partition=%s-%d reason=%s", group_id, topic, number, problem)
         # A partition has one problem of each kind, so this one covers all of its groups.
-        problems = self._lender.replicas.partitions.problems
-        stuck = [led for led in self._lender.partitions if led.name == self._led.name and led.dead_letter_problem]
+        problems = self._manager.replicas.partitions.problems
+        stuck = [led for led in self._manager.partitions if led.name == self._led.name and led.dead_letter_problem]
         if not stuck:
             problems.clear(topic, number, ProblemKind.DEAD_LETTERS_WAIT)
             return

@@ -1,7 +1,7 @@
 """What a dead letter holds (KIP-1191). Pure.
 
-Its headers say which record a share group has given up, and why. Unlike in Kafka, a copy keeps the record's headers,
-and a header says so if the record could not be copied.
+Its headers say which record a share group could not process, and why. Unlike in Kafka, a copy keeps the record's
+headers, and a header says so if the record could not be copied.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Origin(NamedTuple):
 
 
 class DeadLetter(NamedTuple):
-    offset: int  # of the record that was given up
+    offset: int  # of the original record
     key: bytes | None
     value: bytes | None
     headers: list[tuple[str, bytes | None]]

@@ -10,20 +10,22 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
 from ..replication.partition_request import LATEST_TIMESTAMP
-from .lending import Lender
 from .snapshot_codec import decode_snapshot
 from .state_requests import partition_of, progress_message
 
 if TYPE_CHECKING:
     from ..replication.replica_manager import ReplicaManager
+    from .partition_manager import SharePartitionManager
 
 
 class LeaderAnswers:
     """One per broker. Each method answers for one partition of a request."""
 
-    def __init__(self, replicas: ReplicaManager, lender: Lender, image: Callable[[], MetadataImage]) -> None:
+    def __init__(
+        self, replicas: ReplicaManager, manager: SharePartitionManager, image: Callable[[], MetadataImage]
+    ) -> None:
         self._replicas = replicas
-        self._lender = lender
+        self._manager = manager
         self._image = image
 
     async def start(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
@@ -57,11 +59,11 @@ class LeaderAnswers:
 
     async def progress(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         stored = decode_snapshot(request.snapshot)
-        found = self._lender.progress(group_id, partition_of(request), stored)
+        found = self._manager.progress(group_id, partition_of(request), stored)
         if isinstance(found, ErrorCode):
             return SharePartitionResponse(error_code=found)
         return SharePartitionResponse(progress=progress_message(found))
 
     async def fence(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
-        self._lender.fence(group_id, partition_of(request), request.state_epoch)
+        self._manager.fence(group_id, partition_of(request), request.state_epoch)
         return SharePartitionResponse()

@@ -1,9 +1,9 @@
 """The state of one share partition in a leader's memory, and the lease that proves it is current.
 
-A later leader, a reset or a deletion ends its state epoch, and this broker may not hear of it. So records are lent only
-for a short time after the coordinator has last confirmed the epoch. A busy partition needs no request for that: its
-writes confirm it. The time counts from the request, and a successor lets it pass before it lends anything. So a record
-that one leader has confirmed as accepted is not lent by the other.
+A later leader, a reset or a deletion ends its state epoch, and this broker may not hear of it. So records are delivered
+only for a short time after the coordinator has last confirmed the epoch. A busy partition needs no request for that:
+its writes confirm it. The time counts from the request, and a successor lets it pass before it delivers anything. So a
+record that one leader has confirmed as accepted is not delivered by the other.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Final
 from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch
-from .share_partition import LendingRules, SharePartition
+from .share_partition import DeliveryRules, SharePartition
 from .stored_state import LoadedState, Snapshot, StateWrite
 
 if TYPE_CHECKING:
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
-    from .lender_parts import LenderParts
+    from .manager_parts import ManagerParts
 
 logger = logging.getLogger(__name__)
 _log = BoundedLog(logger)
@@ -38,9 +38,9 @@ _UNKNOWN: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
 class LeasedState:
     """`core` is None until it is loaded, and again once it is outdated."""
 
-    def __init__(self, lender: LenderParts, group_id: str, partition: Partition, changed: Callable[[], None]) -> None:
+    def __init__(self, manager: ManagerParts, group_id: str, partition: Partition, changed: Callable[[], None]) -> None:
         """`changed` is called when a load, a check or a write has ended."""
-        self._lender = lender
+        self._manager = manager
         self._group_id = group_id
         self._partition = partition
         self._changed = changed
@@ -52,7 +52,7 @@ class LeasedState:
         self._write_began_ms = 0
         self._pause_ms = 0
         self._unstored: list[tuple[int, int, asyncio.Future[ErrorCode]]] = []  # sequence and deadline, ascending
-        self.rules = LendingRules()
+        self.rules = DeliveryRules()
         self.core: SharePartition | None = None
         self.error = ErrorCode.NONE  # for members: why the coordinator refuses to load it
         self.retry_ms = 0  # the coordinator is not asked before this time
@@ -63,28 +63,28 @@ class LeasedState:
         return self._asking is not None
 
     def doubt(self) -> None:
-        """Nothing is lent until the coordinator has answered a request that begins after this call."""
+        """Nothing is delivered until the coordinator has answered a request that begins after this call."""
         self._is_in_doubt = True
         self.error, self.retry_ms = ErrorCode.NONE, 0
 
     def loaded(self, leader: LeaderReplica, now_ms: int) -> SharePartition | None:
         """The state, unless it is missing or in doubt. Then the coordinator is asked."""
         if self._is_in_doubt and self._asking is None and now_ms >= self.retry_ms:
-            self._asking = self._lender.spawn(self._ask(leader))
+            self._asking = self._manager.spawn(self._ask(leader))
         return self.core if self._asking is None and not self._is_in_doubt else None
 
     def is_leased(self, leader: LeaderReplica, now_ms: int) -> bool:
-        """True if records may be lent now. Otherwise the coordinator is asked."""
+        """True if records may be delivered now. Otherwise the coordinator is asked."""
         if now_ms > self._lease_end_ms and self._asking is None:
             self._is_in_doubt = True
         return self.loaded(leader, now_ms) is not None
 
     async def _ask(self, leader: LeaderReplica) -> None:
         self._is_in_doubt = False
-        began_ms = self._lender.clock.monotonic_ms()
+        began_ms = self._manager.clock.monotonic_ms()
         is_check = self.core is not None
         error = await (self._check() if is_check else self._load(leader))
-        now_ms = self._lender.clock.monotonic_ms()
+        now_ms = self._manager.clock.monotonic_ms()
         if is_check and not error:
             self._note_round_trip(leader, now_ms - began_ms)
         self._asking = None
@@ -99,25 +99,25 @@ class LeasedState:
     def _note_round_trip(self, leader: LeaderReplica, took_ms: int) -> None:
         """Warns if a confirmation took longer than the lease, because members then get no records and no error."""
         if took_ms > LEASE_MS and not self._was_too_slow:
-            line = "share_coordinator_too_slow group=%r partition=%s took_ms=%d limit_ms=%d effect=no_records_are_lent"
+            line = "share_coordinator_too_slow group=%r partition=%s took_ms=%d limit_ms=%d effect=no_deliveries"
             _log.warning(line, self._group_id, leader, took_ms, LEASE_MS)
         self._was_too_slow = took_ms > LEASE_MS
 
     async def _check(self) -> ErrorCode:
-        error = await self._lender.store.check(self._group_id, self._partition.topic_id_partition, self.state_epoch)
+        error = await self._manager.store.check(self._group_id, self._partition.topic_id_partition, self.state_epoch)
         if error and error is not _UNKNOWN:
             self.drop(ErrorCode.INVALID_RECORD_STATE)
             return ErrorCode.NONE  # so that it is loaded without a pause
         return error
 
     async def _load(self, leader: LeaderReplica) -> ErrorCode:
-        loaded = await self._lender.store.load(self._group_id, leader.topic_id_partition, leader.leader_epoch)
+        loaded = await self._manager.store.load(self._group_id, leader.topic_id_partition, leader.leader_epoch)
         if isinstance(loaded, ErrorCode):
             self.error = _error_for_members(loaded)
             return loaded
         used_in = loaded.snapshot.leader_epoch
         if used_in < 0:  # the group is new, and may have got its settings a moment ago, such as `read_committed`
-            await self._lender.metadata_refresh.wait_briefly()
+            await self._manager.metadata_refresh.wait_briefly()
         core = SharePartition(loaded.snapshot, self.rules)
         if 0 <= used_in < leader.leader_epoch:
             await asyncio.sleep(LEASE_MS / 1000)
@@ -126,7 +126,7 @@ class LeasedState:
         end_offset = end_of_known_records(self._partition, loaded.snapshot)
         if _end_of(loaded) > end_offset:
             # An unclean election has lost records, unless this broker has been replaced and does not know it yet.
-            if not await self._lender.replicas.reader.is_confirmed(leader):
+            if not await self._manager.replicas.reader.is_confirmed(leader):
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
             logger.warning(
                 "share_state_truncated group=%r partition=%s end_offset=%d", self._group_id, leader, end_offset
@@ -154,9 +154,9 @@ class LeasedState:
         if self.core is None or (found := self.core.next_write()) is None:
             return None
         if self.core.dropped:
-            self._lender.report_dropped(self._group_id, str(leader), self.core.dropped)
+            self._manager.report_dropped(self._group_id, str(leader), self.core.dropped)
             self.core.dropped = 0
-        self._write_began_ms = self._lender.clock.monotonic_ms()
+        self._write_began_ms = self._manager.clock.monotonic_ms()
         sequence, snapshot = found
         snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch)
         return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)

@@ -14,9 +14,9 @@ from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..replication.purgatory import WaitingFetch
+from .delivery import Acknowledgement, AcknowledgeType
 from .leased_state import LeasedState
-from .lending import Acknowledgement, AcknowledgeType
-from .share_partition import Demand, LendingRules
+from .share_partition import DeliveryRules, Demand
 from .share_reader import ShareReader
 from .stored_state import StateWrite
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
     from .dead_letter_writer import DeadLetterWriter
-    from .lender_parts import LenderParts
+    from .manager_parts import ManagerParts
 
 _ANYBODY: Final = Demand("", 1)
 """A member that holds nothing. If it can get no record, nobody can."""
@@ -32,7 +32,7 @@ _MEMORY_RETRY_MS: Final = 100
 
 
 class AttachedMember(Protocol):
-    """A member that reads the partition. `LocalBorrower` implements it."""
+    """A member that reads the partition. `ShareMember` implements it."""
 
     held_suspect: bool
     on_expired: Callable[[str, int], None]
@@ -49,8 +49,8 @@ class AttachedMember(Protocol):
 class LedPartition:
     """Exists while members read it or it has work left. It ends when this broker loses the leadership."""
 
-    def __init__(self, lender: LenderParts, group_id: str, partition: Partition, leader: LeaderReplica) -> None:
-        self._lender = lender
+    def __init__(self, manager: ManagerParts, group_id: str, partition: Partition, leader: LeaderReplica) -> None:
+        self._manager = manager
         self._leader = leader
         self._loop = asyncio.get_running_loop()
         self._settling: asyncio.Handle | None = None
@@ -61,12 +61,12 @@ class LedPartition:
         self.group_id: Final = group_id
         self.partition: Final = partition
         self.name: Final[TopicIdPartition] = partition.topic_id_partition
-        self.state: Final = LeasedState(lender, group_id, partition, self.changed)
-        self.reader: Final = ShareReader(lender.replicas.reader, partition, lender.cut_batches)
-        self.borrowers: Final[dict[AttachedMember, None]] = {}
+        self.state: Final = LeasedState(manager, group_id, partition, self.changed)
+        self.reader: Final = ShareReader(manager.replicas.reader, partition, manager.cut_batches)
+        self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first
         self.is_closed = False
-        self._configure(lender.settings(group_id))
+        self._configure(manager.settings(group_id))
 
     def _configure(self, settings: GroupSettings) -> None:
         self.settings = settings
@@ -83,7 +83,7 @@ class LedPartition:
                 self._leader = leader  # nobody has led in between, so the locks hold
             else:
                 self.close()
-        if not self.is_closed and (settings := self._lender.settings(self.group_id)) is not self.settings:
+        if not self.is_closed and (settings := self._manager.settings(self.group_id)) is not self.settings:
             self._configure(settings)
             self._end_log_watch()
             self.changed()
@@ -92,7 +92,7 @@ class LedPartition:
     def close(self) -> None:
         """Forgets the state. Waiting members hear of the new leader, or go on with a new `LedPartition`."""
         self.is_closed = True
-        self._lender.forget(self.group_id, self.name)
+        self._manager.forget(self.group_id, self.name)
         self.state.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.reader.forget()
         self._end_log_watch()
@@ -101,27 +101,27 @@ class LedPartition:
         for handle in (self._timer, self._settling):
             if handle is not None:
                 handle.cancel()
-        for borrower in self.waiting:
-            self._loop.call_soon(borrower.retry)
+        for member in self.waiting:
+            self._loop.call_soon(member.retry)
 
     # --- members ---------------------------------------------------------------------------------------------
 
-    def attach(self, borrower: AttachedMember) -> None:
-        self.borrowers[borrower] = None
+    def attach(self, member: AttachedMember) -> None:
+        self.members[member] = None
         self.state.doubt()  # the group may have been empty, and reset
 
-    def detach(self, borrower: AttachedMember) -> None:
+    def detach(self, member: AttachedMember) -> None:
         """Releases the member's records."""
-        del self.borrowers[borrower]
-        self.waiting.pop(borrower, None)
+        del self.members[member]
+        self.waiting.pop(member, None)
         if self.state.core is not None:
-            self.state.core.release(borrower.member_id, self._lender.clock.monotonic_ms())
+            self.state.core.release(member.member_id, self._manager.clock.monotonic_ms())
         self.changed()
 
-    def line_up(self, borrower: AttachedMember) -> None:
+    def line_up(self, member: AttachedMember) -> None:
         """Queues a member that has found no records. Its `retry` is called when there may be some."""
-        if borrower not in self.waiting:
-            self.waiting[borrower] = None
+        if member not in self.waiting:
+            self.waiting[member] = None
             if self._log_watch is None or self.state.retry_ms or self.reader.lacks_memory:
                 self.changed()
 
@@ -129,7 +129,7 @@ class LedPartition:
         """Where the log has something for this member; None if it must wait."""
         core = self.state.loaded(self._leader, now_ms)
         end_offset = self.reader.end_offset
-        if core is None or core.has_lent_all(end_offset):
+        if core is None or core.has_acquired_all(end_offset):
             return None
         core.advance_log_start(self.partition.log.log_start_offset)
         offset = core.next_offset(demand, now_ms)
@@ -141,14 +141,14 @@ class LedPartition:
         self, member_id: str, acknowledgements: Sequence[Acknowledgement]
     ) -> ErrorCode | asyncio.Future[ErrorCode]:
         """The outcome, or a future of it while the change is not stored."""
-        core, now_ms = self.state.core, self._lender.clock.monotonic_ms()
+        core, now_ms = self.state.core, self._manager.clock.monotonic_ms()
         renews = any(each.type is AcknowledgeType.RENEW for each in acknowledgements)
         if core is None or (renews and not self.settings.share_renew_acknowledge_enable):
             return ErrorCode.INVALID_RECORD_STATE
         if error := core.acknowledge(member_id, acknowledgements, now_ms):
             return error
         for first_offset, last_offset, kind, _ in acknowledgements:
-            self._lender.acknowledged[kind] += last_offset - first_offset + 1
+            self._manager.acknowledged[kind] += last_offset - first_offset + 1
         self.changed()
         if core.sequence == core.stored_sequence:
             return ErrorCode.NONE
@@ -171,16 +171,16 @@ class LedPartition:
 
     def _write_dead_letters(self) -> None:
         is_writing = self._dead_letters is not None and not self._dead_letters[1].done()
-        if not is_writing and self.state.core is not None and self.state.core.given_up():
+        if not is_writing and self.state.core is not None and self.state.core.dead_letter_ranges():
             from .dead_letter_writer import DeadLetterWriter  # most groups have no dead-letter topic
 
-            writer = DeadLetterWriter(self._lender, self)
-            self._dead_letters = writer, self._lender.spawn(writer.write_all())
+            writer = DeadLetterWriter(self._manager, self)
+            self._dead_letters = writer, self._manager.spawn(writer.write_all())
 
     # --- after each event ------------------------------------------------------------------------------------
 
     def changed(self) -> None:
-        """Call it after anything that may have changed the state or what can be lent."""
+        """Call it after anything that may have changed the state or what can be delivered."""
         if self.is_closed:
             return
         self._write()
@@ -190,7 +190,7 @@ class LedPartition:
     def _write(self) -> None:
         core = self.state.core
         if core is not None and core.sequence > core.stored_sequence:
-            self._lender.writer.add(self)
+            self._manager.writer.add(self)
 
     def serve_earlier(self) -> None:
         """Serves the waiting members now, if that is due, so that a newcomer does not overtake them."""
@@ -198,27 +198,27 @@ class LedPartition:
             self._serve()
 
     def _serve(self) -> None:
-        has_news, now_ms = True, self._lender.clock.monotonic_ms()
-        for borrower in tuple(self.waiting):
+        has_news, now_ms = True, self._manager.clock.monotonic_ms()
+        for member in tuple(self.waiting):
             has_news = has_news and (bool(self.state.error) or self.next_offset(_ANYBODY, now_ms) is not None)
-            if has_news or borrower.held_suspect:  # its end here lets the member take one of another partition
-                borrower.retry()
+            if has_news or member.held_suspect:  # its end here lets the member take one of another partition
+                member.retry()
 
     def _settle(self) -> None:
         if not self.refresh():
             return
         self._settling = None
-        now_ms = self._lender.clock.monotonic_ms()
+        now_ms = self._manager.clock.monotonic_ms()
         if self.state.core is not None:
             if overdue := self.state.core.overdue_members(now_ms):
-                for borrower in (each for each in self.borrowers if each.member_id in overdue):
-                    borrower.on_expired(self.partition.topic, borrower.lock_duration_ms)
-            self._lender.expired_locks += self.state.core.expire(now_ms)
+                for member in (each for each in self.members if each.member_id in overdue):
+                    member.on_expired(self.partition.topic, member.lock_duration_ms)
+            self._manager.expired_locks += self.state.core.expire(now_ms)
         self._serve()
         self._write()
         self._write_dead_letters()
         core = self.state.core
-        if not self.borrowers and not self.state.is_asking and (core is None or core.is_idle(now_ms)):
+        if not self.members and not self.state.is_asking and (core is None or core.is_idle(now_ms)):
             self.close()
             return
         self._set_timer(now_ms)
@@ -253,12 +253,12 @@ class LedPartition:
     def _time_passed(self) -> None:
         self._timer = None
         self.reader.lacks_memory = False
-        self.state.time_out(self._lender.clock.monotonic_ms())
+        self.state.time_out(self._manager.clock.monotonic_ms())
         self.changed()
 
 
-def rules_of(settings: GroupSettings) -> LendingRules:
-    return LendingRules(
+def rules_of(settings: GroupSettings) -> DeliveryRules:
+    return DeliveryRules(
         settings.share_delivery_count_limit,
         settings.share_record_lock_duration_ms,
         settings.share_partition_max_record_locks,

@@ -55,7 +55,7 @@ class RecordRuns:
         self.runs: list[Run] = []
         self.counts = [0] * len(RecordState)  # how many records of the runs have each state
         # Thousands of runs may be in retry backoff. These two indexes let a fetch skip them.
-        self._lent: list[Run] = []
+        self._acquired: list[Run] = []
         self._awake: list[Run] = []  # available, and due by `_woken_ms`
         self._paused: list[Run] = []  # the other available ones, by the ends of their pauses
         self._woken_ms = 0
@@ -84,7 +84,7 @@ class RecordRuns:
         """The runs in this state that pass the test."""
         if not self.counts[state]:
             return []
-        runs = self._lent if state is RecordState.ACQUIRED else self.runs
+        runs = self._acquired if state is RecordState.ACQUIRED else self.runs
         return [run for run in runs if run.status.state is state and test(run.status)]
 
     def awake(self, now_ms: int) -> Sequence[Run]:
@@ -129,7 +129,7 @@ class RecordRuns:
         self.end_offset = min(self.end_offset, end_offset)
 
     def snapshot(self) -> Snapshot:
-        """Locks end with the leadership, so a lent record is stored as it was before this delivery."""
+        """Locks end with the leadership, so an acquired record is stored as it was before this delivery."""
         ranges: list[list[Any]] = []
         latest: list[Any] = [-2, -2, None, 0]
         available, acquired = RecordState.AVAILABLE, RecordState.ACQUIRED
@@ -162,7 +162,7 @@ class RecordRuns:
         """The second list that has the runs with this status, and its order."""
         if status.state is RecordState.AVAILABLE:
             return (self._paused, _BY_TIME) if status.due_ms > self._woken_ms else (self._awake, _BY_OFFSET)
-        return (self._lent, _BY_OFFSET) if status.state is RecordState.ACQUIRED else None
+        return (self._acquired, _BY_OFFSET) if status.state is RecordState.ACQUIRED else None
 
     def _index_of(self, offset: int) -> int:
         """The index of the first run that does not end below this offset. Most changes are at one of the two ends."""

@@ -1,4 +1,4 @@
-"""One partition as one share group reads it: which records are lent to whom, and what became of them (KIP-932). Pure.
+"""The state machine of a share partition, which is one partition as one share group reads it (KIP-932). Pure.
 
 | from      | to        | when                                                                           |
 | AVAILABLE | ACQUIRED  | a member takes it; its delivery count rises                                    |
@@ -10,7 +10,7 @@
 
 Kafka takes a change back if its write fails. But such a write may have been stored all the same, so here a change
 stays, and the write is repeated until it succeeds or the whole state is dropped. Nothing follows from a change before
-it is stored: the member gets no response, a released record is not lent again, and no dead letter is written.
+it is stored: the member gets no response, a released record is not delivered again, and no dead letter is written.
 
 After any call, the owner writes `next_write()` unless a write is in flight, calls `expire` at `next_deadline_ms`, and
 lets waiting members try again.
@@ -23,15 +23,16 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from ...proto.errors import ErrorCode
-from .lending import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
+from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
 from .record_runs import FINAL, RecordRuns, Run, Status
 from .stored_state import RecordState, Snapshot
 
 _SHOWN_ATTEMPTS_MAX: Final = 100
 """`Progress` counts higher delivery counts as this one. A reset can store any count, and each needs a list entry."""
 UNFINISHED_MAX: Final = 10_000
-"""No new record is lent while this many are lent, wait for another attempt or wait for their dead letters. It bounds
-the memory and the snapshot: at most one run for each of them, and one between two."""
+"""No new record is delivered while this many are acquired, wait for another attempt or wait for their dead letters. It
+bounds the memory and the snapshot: at most one run for each of them, and one between two.
+"""
 REASON_LENGTH_MAX: Final = 1_000
 REJECTED: Final = "Offset rejected by client."
 EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
@@ -42,7 +43,7 @@ _ACQUIRED: Final = RecordState.ACQUIRED
 _ARCHIVING: Final = RecordState.ARCHIVING
 
 
-class LendingRules(NamedTuple):
+class DeliveryRules(NamedTuple):
     """The settings of a group that the state machine follows."""
 
     delivery_count_limit: int = 5
@@ -54,7 +55,7 @@ class LendingRules(NamedTuple):
 
 
 class LogSlice(NamedTuple):
-    """What was read of the log. An offset from `start_offset` to `end_offset` that is in no batch is never lent."""
+    """The offsets of one read from the log. Offsets in this range that are in no batch are never delivered."""
 
     start_offset: int  # where the read began: what `next_offset` returned
     end_offset: int  # after the last batch that was read
@@ -67,11 +68,11 @@ class Demand(NamedTuple):
     member_id: str
     max_records: int
     is_strict: bool = False  # False: rounded up to whole batches
-    has_company: bool = False  # its response has records of another partition already
+    response_has_records: bool = False  # the response already has records of another partition
     holds_suspect: bool = False  # `holds_suspect` is true in another partition
 
 
-class GivenUp(NamedTuple):
+class DeadLetterRange(NamedTuple):
     """Records whose dead letters must be written, including both ends of the range."""
 
     first_offset: int
@@ -83,11 +84,11 @@ class GivenUp(NamedTuple):
 class SharePartition:
     """The state machine. Times are monotonic milliseconds."""
 
-    def __init__(self, snapshot: Snapshot, rules: LendingRules) -> None:
+    def __init__(self, snapshot: Snapshot, rules: DeliveryRules) -> None:
         self.sequence = 0  # counts the changes that must be stored
         self.stored_sequence = 0
         self.next_deadline_ms: int | None = None  # no lock or pause ends earlier; None: there is none
-        self.dropped = 0  # records that were given up without a dead letter; the caller reports them, and resets it
+        self.dropped = 0  # records that were archived without a dead letter; the caller reports them, and resets it
         self._records = RecordRuns(snapshot)
         self._log_start_offset = 0
         self.rules = rules
@@ -98,18 +99,18 @@ class SharePartition:
         """Every record below it is final, though this may not be stored yet."""
         return self._records.start_offset
 
-    def configure(self, rules: LendingRules) -> None:
+    def configure(self, rules: DeliveryRules) -> None:
         """Follows changed settings. Running locks and pauses keep their length."""
         self.rules = rules
         for run in self._records.where(_AVAILABLE, lambda it: it.delivery_count >= rules.delivery_count_limit):
-            self._give_up(run, "")
+            self._archive(run, "")
         if not rules.has_dead_letters:
             for run in self._records.where(_ARCHIVING):
                 self._drop(run)
 
-    # --- lending ---------------------------------------------------------------------------------------------
+    # --- acquiring -------------------------------------------------------------------------------------------
 
-    def has_lent_all(self, end_offset: int) -> bool:
+    def has_acquired_all(self, end_offset: int) -> bool:
         """True if no record below this offset is available. It is quick, and a fetch asks each of its partitions."""
         return self._records.end_offset >= end_offset and not self._records.counts[_AVAILABLE]
 
@@ -124,7 +125,7 @@ class SharePartition:
         for first_offset, _, status in self._records.awake(now_ms):
             if not self._is_ready(status, now_ms):
                 continue
-            if self._goes_alone(status) and (demand.has_company or (status.is_suspect and holds_suspect)):
+            if self._goes_alone(status) and (demand.response_has_records or (status.is_suspect and holds_suspect)):
                 continue
             if held and now_ms < self._patient_until_ms(status):
                 continue
@@ -132,9 +133,9 @@ class SharePartition:
         return self._records.end_offset if self._room_for_new() > 0 else None
 
     def acquire(self, demand: Demand, log: LogSlice, now_ms: int) -> list[AcquiredRange]:
-        """Lends records of what was read from `next_offset` on. If it lends none, ask `next_offset` again.
+        """Acquires records from a read that began at `next_offset`. If it acquires none, ask `next_offset` again.
 
-        A record that `is_lent_alone` must be the only one in its response.
+        A record that `is_delivered_alone` must be the only one in its response.
         """
         self._skip_gaps(log)
         offset = self.next_offset(demand, now_ms)
@@ -146,22 +147,22 @@ class SharePartition:
         ranges: list[AcquiredRange] = []
         for first_offset, last_offset, status in chosen:
             count = status.delivery_count + 1
-            lent = Status(_ACQUIRED, count, demand.member_id, due_ms, status.is_suspect)
-            self._records.set(first_offset, last_offset, lent)
+            acquired = Status(_ACQUIRED, count, demand.member_id, due_ms, status.is_suspect)
+            self._records.set(first_offset, last_offset, acquired)
             if ranges and ranges[-1][1:] == (first_offset - 1, count):
                 first_offset = ranges.pop().first_offset
             ranges.append(AcquiredRange(first_offset, last_offset, count))
-        self._skip_gaps(log)  # those between the lent records, and right after them
+        self._skip_gaps(log)  # those between the acquired records, and right after them
         self._wake_at(due_ms)
         return ranges
 
-    def is_lent_alone(self, lent: AcquiredRange) -> bool:
-        """True if no other record may be added to the response with this range, which was just lent."""
-        (run,) = self._records.between(lent.first_offset, lent.first_offset)
-        return run.status.is_suspect or self._has_failed_often(lent.delivery_count - 1)
+    def is_delivered_alone(self, acquired: AcquiredRange) -> bool:
+        """True if no other record may be added to the response with this range, which was just acquired."""
+        (run,) = self._records.between(acquired.first_offset, acquired.first_offset)
+        return run.status.is_suspect or self._has_failed_often(acquired.delivery_count - 1)
 
     def holds(self, member_id: str) -> bool:
-        """True if any record is lent to the member."""
+        """True if the member holds any record."""
         return bool(self._held_by(member_id))
 
     def holds_suspect(self, member_id: str) -> bool:
@@ -206,7 +207,7 @@ class SharePartition:
         return status.state is _AVAILABLE and status.sequence <= self.stored_sequence and status.due_ms <= now_ms
 
     def _goes_alone(self, status: Status) -> bool:
-        """A record that has failed is lent alone, so that it cannot make others fail again. But records that were
+        """A record that has failed is delivered alone, so that it cannot make others fail again. But records that were
         released once come back together, as clients expect, unless that would be their last attempt."""
         return status.is_suspect or self._has_failed_often(status.delivery_count)
 
@@ -239,8 +240,8 @@ class SharePartition:
     def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> ErrorCode:
         """Applies all or none. After NONE, respond once `stored_sequence` has reached what `sequence` is now.
 
-        INVALID_RECORD_STATE: the member does not hold one of the records. INVALID_REQUEST: one was never lent, or is
-        decided twice. As in Kafka, offsets below the start offset are ignored.
+        INVALID_RECORD_STATE: the member does not hold one of the records. INVALID_REQUEST: one was never delivered, or
+        is decided twice. As in Kafka, offsets below the start offset are ignored.
         """
         renewals = [it for it in acknowledgements if it.type is AcknowledgeType.RENEW]
         decisions = sorted(it for it in acknowledgements if it.type is not AcknowledgeType.RENEW)
@@ -310,14 +311,14 @@ class SharePartition:
         elif kind is AcknowledgeType.RELEASE:
             self._fail(run, reason, now_ms, is_suspect=False)
         elif kind is AcknowledgeType.REJECT:
-            self._give_up(run, reason or REJECTED)
+            self._archive(run, reason or REJECTED)
         else:
             self._change(run, FINAL)
 
     def _take_back(self, run: Run) -> None:
         """The snapshot never counted this delivery, so nothing needs to be stored."""
         if run.status.delivery_count > self.rules.delivery_count_limit:  # the limit was lowered during the delivery
-            self._give_up(run._replace(status=Status(_AVAILABLE, run.status.delivery_count - 1)), "")
+            self._archive(run._replace(status=Status(_AVAILABLE, run.status.delivery_count - 1)), "")
             return
         status = Status(_AVAILABLE, run.status.delivery_count - 1, is_suspect=run.status.is_suspect)
         self._records.set(run.first_offset, run.last_offset, status)
@@ -326,7 +327,7 @@ class SharePartition:
     def _fail(self, run: Run, reason: str, now_ms: int, *, is_suspect: bool) -> None:
         rules, count = self.rules, run.status.delivery_count
         if count >= rules.delivery_count_limit:
-            self._give_up(run, reason)
+            self._archive(run, reason)
             return
         pause_ms = min(rules.retry_backoff_ms << (count - 1), max(rules.retry_backoff_max_ms, rules.retry_backoff_ms))
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, is_suspect, self.sequence + 1)
@@ -336,7 +337,7 @@ class SharePartition:
             if due_ms > now_ms:
                 self._wake_at(due_ms)
 
-    def _give_up(self, run: Run, reason: str) -> None:
+    def _archive(self, run: Run, reason: str) -> None:
         status = Status(
             _ARCHIVING, run.status.delivery_count, sequence=self.sequence + 1, reason=reason[:REASON_LENGTH_MAX]
         )
@@ -360,14 +361,14 @@ class SharePartition:
     # --- the log ---------------------------------------------------------------------------------------------
 
     def advance_log_start(self, log_start_offset: int) -> None:
-        """Deleted records become final. Those that are lent or wait for their dead letters are decided as usual."""
+        """Deleted records become final. Those that are acquired or wait for their dead letters are decided as usual."""
         if log_start_offset > self._log_start_offset:
             self._log_start_offset = log_start_offset
             self._skip(self.start_offset, log_start_offset - 1)
 
     def truncate(self, end_offset: int) -> bool:
         """Forgets the offsets from this one on, whose records an unclean election has lost, so that the records that
-        take their place are lent. Call it before the first `acquire`. True if there were such offsets."""
+        take their place are delivered. Call it before the first `acquire`. True if there were such offsets."""
         if end_offset >= self._records.end_offset:
             return False
         self._records.truncate(end_offset)
@@ -391,11 +392,13 @@ class SharePartition:
         """The write with this sequence has succeeded."""
         self.stored_sequence = max(self.stored_sequence, sequence)
 
-    def given_up(self) -> list[GivenUp]:
+    def dead_letter_ranges(self) -> list[DeadLetterRange]:
         """The records whose dead letters may be written now. Each is listed until it is `archived`."""
         limit = self.rules.delivery_count_limit
         return [
-            GivenUp(first, last, it.delivery_count, it.reason or (REJECTED if it.delivery_count < limit else EXHAUSTED))
+            DeadLetterRange(
+                first, last, it.delivery_count, it.reason or (REJECTED if it.delivery_count < limit else EXHAUSTED)
+            )
             for first, last, it in self._records.where(_ARCHIVING)
             if it.sequence <= self.stored_sequence
         ]

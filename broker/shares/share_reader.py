@@ -1,4 +1,4 @@
-"""Reads a partition for one share group: about as much as a member asks for, and only what it may be lent.
+"""Reads a partition for one share group: about as much as a member asks for, and only what it may receive.
 
 It reads as consumers do, so a damaged batch is an error and never a gap. Unlike consumers, members are sent neither
 markers nor, under read_committed, aborted batches.
@@ -16,7 +16,7 @@ from ...proto.records.batch import Buffer, RecordBatchHeader, batches
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
-from .lending import AcquiredRange
+from .delivery import AcquiredRange
 from .share_partition import LogSlice
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ _CUT_BYTES_MIN: Final = 4096
 
 
 class Read(NamedTuple):
-    """The batches that may be lent, and their offsets."""
+    """The batches that may be delivered, and their offsets."""
 
     offsets: LogSlice
     batches: Sequence[tuple[RecordBatchHeader, Buffer]]
@@ -61,7 +61,7 @@ class ShareReader:
 
     @property
     def end_offset(self) -> int:
-        """The end of what may be lent."""
+        """The end of what may be delivered."""
         return self._partition.last_stable_offset if self._is_committed_only else self._partition.high_watermark
 
     def forget(self) -> None:
@@ -85,7 +85,7 @@ class ShareReader:
         last = found[-1][1]
         self._batch_bytes = last.size_bytes
         self._record_bytes = -(-len(outcome.records) // (last.next_offset - found[0][1].base_offset))
-        return _read_of(offset, last.next_offset, list(_lendable(outcome, found)))
+        return _read_of(offset, last.next_offset, list(_deliverable(outcome, found)))
 
     def _fetch(self, offset: int, max_bytes: int) -> FetchOutcome:
         partition = self._partition
@@ -107,7 +107,7 @@ class ShareReader:
         return enough_bytes if data and end_of(data) < end_offset else len(data)
 
     def batches_for(self, read: Read, ranges: Sequence[AcquiredRange]) -> list[Buffer]:
-        """What to send for these ascending ranges, which were lent from `read`."""
+        """What to send for these ascending ranges, which were acquired from `read`."""
         result: list[Buffer] = []
         index = 0
         for header, batch in read.batches:
@@ -134,12 +134,12 @@ class ShareReader:
         return batch
 
 
-def _read_of(start_offset: int, end_offset: int, lendable: Sequence[tuple[RecordBatchHeader, Buffer]]) -> Read:
-    offsets = [(header.base_offset, header.last_offset) for header, _ in lendable]
-    return Read(LogSlice(start_offset, end_offset, offsets), lendable)
+def _read_of(start_offset: int, end_offset: int, deliverable: Sequence[tuple[RecordBatchHeader, Buffer]]) -> Read:
+    offsets = [(header.base_offset, header.last_offset) for header, _ in deliverable]
+    return Read(LogSlice(start_offset, end_offset, offsets), deliverable)
 
 
-def _lendable(
+def _deliverable(
     outcome: FetchOutcome, found: Sequence[tuple[int, RecordBatchHeader]]
 ) -> Iterator[tuple[RecordBatchHeader, Buffer]]:
     transactions = [(each.first_offset, each.producer_id) for each in outcome.aborted_transactions or ()]

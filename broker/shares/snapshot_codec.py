@@ -18,8 +18,9 @@ _STATES: Final = tuple(RecordState)
 _OFFSET_MAX: Final = 2**63 - 1
 _DELIVERY_COUNT_MAX: Final = 2**15 - 1
 _TRIED_MAX: Final = 25_000
-"""Unfinished records that were delivered or given up: more than a leader ever has. Each can become a dead letter, which
-brokers write without a quota."""
+"""Unfinished records that were delivered or are being archived: more than a leader ever has. Each can become a dead
+letter, which brokers write without a quota.
+"""
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:

@@ -16,7 +16,7 @@ from ...proto.share_state_pb2 import (
     ShareStateResponse,
 )
 from ..peers.links import Links, ask
-from .lending import Progress
+from .delivery import Progress
 
 AskBroker = Callable[[BrokerId, ShareStateRequest, int], Awaitable[ShareStateResponse]]
 """Asks a broker, which may be this one, and waits for up to this many ms.

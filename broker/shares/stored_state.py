@@ -20,7 +20,7 @@ class RecordState(IntEnum):
     AVAILABLE = 0
     ACQUIRED = 1
     ACKNOWLEDGED = 2
-    ARCHIVING = 3  # given up, and on its way to the dead-letter topic
+    ARCHIVING = 3  # rejected or out of attempts, and on its way to the dead-letter topic
     ARCHIVED = 4
 
 

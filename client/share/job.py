@@ -28,7 +28,7 @@ class _Owner(Protocol):
 
 
 class Job:
-    """One record that a share group has lent to this consumer. Its lock is renewed until it has an outcome.
+    """One record that a share group has delivered to this consumer. Its lock is renewed until it has an outcome.
 
     `with job:` accepts it at the end of the block, and releases it after an exception. The exception propagates unless
     the consumer's argument `suppress` names it. A block may also choose the outcome itself. `async with` does the same.

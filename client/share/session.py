@@ -1,4 +1,4 @@
-"""What one TakeJobs stream has lent to a share consumer, and what the consumer has said about it. Pure.
+"""What one TakeJobs stream has delivered to a share consumer, and what the consumer has said about it. Pure.
 
     arrived --> begun --> has an outcome --> done (the broker has stored the outcome, or failed to)
        +--> returned

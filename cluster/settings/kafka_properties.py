@@ -18,7 +18,7 @@ from ...transport.node_identity import NodeRole
 from .added_listeners import LOOPBACK_HOST, AddedListeners
 from .config_errors import ConfigErrors
 from .jaas_keys import JAAS_FILE, read_jaas_file
-from .node_listeners import MECHANISM_KEYS, lend_protection, protect_nodes
+from .node_listeners import MECHANISM_KEYS, copy_protection, protect_nodes
 from .node_protection_keys import ENDPOINT_IDENTIFICATION
 from .providers import PROVIDERS, with_provided_values
 
@@ -157,7 +157,7 @@ def _translate_security(
     listeners = {role: (name, used[name]) for role, name in for_nodes.items()}
     protect_nodes(found, listeners, remarks, is_sole_voter=_is_sole_voter(found, roles))
     if _ZOOKEEPER in found and controller not in protocols and not _is_reached_by_loopback(found):
-        lend_protection(found, NodeRole.BROKER, NodeRole.CONTROLLER)  # there, the controller was one of the brokers
+        copy_protection(found, NodeRole.BROKER, NodeRole.CONTROLLER)  # there, the controller was one of the brokers
     if used[controller] != _PLAINTEXT:  # they have served their purpose
         spent = (f"listener.name.{controller.lower()}.", *(() if "broker" in roles else ("ssl.", "sasl.")))
         for name in [name for name in found if name.startswith(spent) and not name.endswith(_RUNS_CODE)]:

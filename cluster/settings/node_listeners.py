@@ -58,7 +58,7 @@ def protect_nodes(
                     settings[JAAS_CONFIG] = _login(found, role, name, remarks, is_sole_voter=is_sole_voter)
                 found |= {f"{prefix_of(role)}{key}": value for key, value in settings.items()}
         if NodeRole.BROKER in listeners and not is_protected(found, NodeRole.BROKER) and _denies_strangers(found):
-            lend_protection(found, NodeRole.CONTROLLER, NodeRole.BROKER)  # Klamm's port for brokers asks no ACL
+            copy_protection(found, NodeRole.CONTROLLER, NodeRole.BROKER)  # Klamm's port for brokers asks no ACL
     for key in list(found):
         is_copy = key.startswith(tuple(map(prefix_of, NodeRole)))
         if key in MECHANISM_KEYS.values() or (key.endswith(ENDPOINT_IDENTIFICATION.name) and not is_copy):
@@ -107,7 +107,7 @@ def _denies_strangers(found: Mapping[str, str]) -> bool:
     return bool(found.get("authorizer.class.name")) and not is_open and ANONYMOUS not in found.get("super.users", "")
 
 
-def lend_protection(found: dict[str, str], lender: NodeRole, borrower: NodeRole) -> None:
+def copy_protection(found: dict[str, str], from_role: NodeRole, to_role: NodeRole) -> None:
     """Gives the calls to one role the protection of those to the other, if they have any."""
-    source, target = prefix_of(lender), prefix_of(borrower)
+    source, target = prefix_of(from_role), prefix_of(to_role)
     found |= {target + key.removeprefix(source): value for key, value in found.items() if key.startswith(source)}

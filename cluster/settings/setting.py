@@ -27,7 +27,7 @@ _KEY: Final = "key"
 _CONVERT: Final = "convert"
 _SECTION: Final = "section"
 _SOURCE: Final = "source"
-_BORROWED: Final = "borrowed"
+_IS_ALIAS: Final = "is_alias"
 
 
 @overload
@@ -70,7 +70,7 @@ def derived_from(config: type, *, default_factory: Any = MISSING) -> Any:
 def same_setting(config: type, field_name: str) -> Any:
     """A field for a setting that another class declares. It adds no key."""
     original = _field(config, field_name)
-    return field(default_factory=original.default_factory, metadata={**original.metadata, _BORROWED: True})
+    return field(default_factory=original.default_factory, metadata={**original.metadata, _IS_ALIAS: True})
 
 
 def keys_of(config: type) -> tuple[NodeConfigKey[Any], ...]:
@@ -145,5 +145,5 @@ def _keys(config: type) -> Iterator[NodeConfigKey[Any]]:
     for each in fields(cast(Any, config)):
         if _SOURCE in each.metadata:
             yield from _keys(each.metadata[_SOURCE])
-        elif _KEY in each.metadata and _BORROWED not in each.metadata:
+        elif _KEY in each.metadata and _IS_ALIAS not in each.metadata:
             yield each.metadata[_KEY]

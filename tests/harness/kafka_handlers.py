@@ -130,7 +130,7 @@ class Handlers:
                 "log_dirs": cast(Any, None),
                 "producer_ids": ProducerIds(BrokerId(broker_id), self._broker_epoch, self.controllers),
                 "groups": cast(Any, None),
-                "lender": cast(Any, None),
+                "share_manager": cast(Any, None),
                 "transactions": cast(Any, None),
                 "marker_writer": cast(Any, None),
                 "verifier": cast(Any, None),

@@ -29,7 +29,7 @@ from klamm.broker.replication.streams.transport import GrpcReplicaTransport, Rep
 from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
-from klamm.broker.shares.lender import LocalLender
+from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.transactions.config import TransactionConfig
 from klamm.broker.transactions.subsystem import TransactionSubsystem
 from klamm.cluster.image import Endpoint, MetadataImage
@@ -142,7 +142,7 @@ class OneBroker:
             is_connected=lambda _: True,
             ask_broker=self._ask_broker,
         )
-        self.lender = LocalLender(
+        self.share_manager = SharePartitionManager(
             replicas=self.replica_manager,
             store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, self.groups.write_share_state, clock),
             forwarder=Forwarder(BrokerId(1), lambda: self._seen, self.replica_manager, self.next_id),
@@ -165,7 +165,7 @@ class OneBroker:
         self.kafka = Handlers(
             self.cluster,
             groups=self.groups,
-            lender=self.lender,
+            share_manager=self.share_manager,
             transactions=self.transactions.coordinator,
             marker_writer=self.transactions.writer,
             verifier=self.transactions.verifier,
@@ -184,7 +184,7 @@ class OneBroker:
         return await self.kafka.controllers.submit(command, timeout_ms=1_000)
 
     async def _ask_broker(self, broker_id: BrokerId, request: ShareStateRequest, timeout_ms: int) -> ShareStateResponse:
-        answers = LeaderAnswers(self.replica_manager, self.lender, lambda: self._seen)
+        answers = LeaderAnswers(self.replica_manager, self.share_manager, lambda: self._seen)
         return await StateService(self.groups, answers).respond(request)
 
     async def next_id(self) -> ProducerId:
@@ -204,10 +204,10 @@ class OneBroker:
         await self.replica_manager.partitions.on_metadata(before, self._seen)
         await self.groups.on_metadata(before, self._seen)
         await self.transactions.on_metadata(before, self._seen)
-        self.lender.metadata_applied(self._seen)
+        self.share_manager.metadata_applied(self._seen)
 
     async def stop(self) -> None:
-        await self.lender.shutdown()
+        await self.share_manager.shutdown()
         await self.transactions.shutdown()
         await self.groups.shutdown()
         await self.replica_manager.shutdown()

@@ -236,7 +236,7 @@ def test_a_broker_dies(klamm_cluster: LocalCluster, admin: Admin, clients: dict[
             assert [each.value for each in read] == [each.value for each in sent[partition::3]]
         taken = []
         survivor.send(take=len(sent))
-        for _ in sent:  # the jobs of a dead worker are lent one at a time
+        for _ in sent:  # the jobs of a dead worker are delivered one at a time
             taken.append(survivor.next_job())
             assert survivor.acknowledge(pb.ACCEPT, taken[-1]) == [NONE]
         assert sorted(job.record.value for job in taken) == sorted(each.value for each in sent)

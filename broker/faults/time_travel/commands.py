@@ -24,13 +24,13 @@ from ...config import BrokerConfig
 from ...coordination.shard import ShardState
 from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
-from ...shares.lender import LocalLender
+from ...shares.partition_manager import SharePartitionManager
 from ...transactions.coordinator import TransactionCoordinator
 from .advance_files import AdvanceFiles
 from .clients import Clients
-from .groups import GroupAgeing
-from .logs import LogAgeing
-from .shares import ShareAgeing
+from .groups import GroupTimeTravel
+from .logs import LogTimeTravel
+from .shares import ShareTimeTravel
 from .transactions import age_transactions
 
 logger = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class TimeCommands:
         replicas: ReplicaManager,
         groups: GroupCoordinator,
         transactions: TransactionCoordinator,
-        lender: LocalLender,
+        share_manager: SharePartitionManager,
         is_connected: Callable[[int], bool],
     ) -> None:
         self._agent = agent
@@ -61,9 +61,9 @@ class TimeCommands:
         self._transactions = transactions
         self._files = AdvanceFiles(agent.control_socket.parent, config.log_dirs[0])
         self._clients = Clients(is_connected, agent.held_requests)
-        self._groups = GroupAgeing(groups, self._files.advances, self._clients)
-        self._logs = LogAgeing(replicas, self._files.advances, image, clock, config)
-        self._shares = ShareAgeing(lender)
+        self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
+        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config)
+        self._shares = ShareTimeTravel(share_manager)
         self._one_at_a_time = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False

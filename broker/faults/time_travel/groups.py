@@ -19,7 +19,7 @@ from .advances import Advances, MemberKey
 from .clients import Clients
 
 
-class GroupAgeing:
+class GroupTimeTravel:
     """Each method may be called at any time, and returns what it has yet to wait for."""
 
     def __init__(self, groups: GroupCoordinator, advances: Advances, clients: Clients) -> None:

@@ -26,7 +26,7 @@ _PASSES_MAX: Final = 3
 """Compaction removes the last records of a transaction in one pass, and its marker in the next."""
 
 
-class LogAgeing:
+class LogTimeTravel:
     """Lives on the broker's event loop. Calls of `apply` must not overlap."""
 
     def __init__(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ....proto.errors import ErrorCode
 
 if TYPE_CHECKING:
-    from ...shares.lending import Progress
+    from ...shares.delivery import Progress
     from ...shares.stored_state import Snapshot
 
 

@@ -13,7 +13,7 @@ from ....proto.errors import NetworkError
 from ....proto.identifiers import NONE_ID, BrokerId, TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse, ShareStateRequest
 from ...replication.partition_request import EARLIEST_TIMESTAMP
-from ...shares.lending import Progress
+from ...shares.delivery import Progress
 from ...shares.state_requests import AskBroker, answers_of, partition_of, partition_request, progress_of, requests_for
 from ...shares.stored_state import Snapshot
 from .stored_records import OpenStart

@@ -137,7 +137,7 @@ class StateKeeper:
             return [found] * len(writes)
         shard, group = found
         errors, changes = group.stored.written(writes)
-        # A leader relies on this answer to lend records. Without an append, a replaced coordinator could give it.
+        # A leader relies on this answer to deliver records. Without an append, a replaced coordinator could give it.
         error = await commit(shard, group.stored, changes) if changes else await confirmed(shard, group.stored)
         return [error] * len(writes) if error else errors
 

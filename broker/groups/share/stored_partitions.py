@@ -137,7 +137,7 @@ class StoredPartitions:
             return ErrorCode.FENCED_LEADER_EPOCH
         state = stored.state
         if isinstance(state, bytes) and stored.state_epoch != NONE_ID and leader_epoch > stored.leader_epoch:
-            state = used_by(state, stored.leader_epoch)  # that leader has written nothing, but it may still lend
+            state = used_by(state, stored.leader_epoch)  # that leader has written nothing, but it may still deliver
         return stored._replace(state=state, leader_epoch=leader_epoch, state_epoch=state_epoch, sequence=NONE_ID)
 
     def check(self, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:

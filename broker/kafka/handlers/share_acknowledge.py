@@ -1,4 +1,4 @@
-"""ShareAcknowledge (key 79): says what became of records that a member of a share group was lent (KIP-932).
+"""ShareAcknowledge (key 79): acknowledges records that a member of a share group has acquired (KIP-932).
 
 Versions 1 and 2. 2 can renew locks, and says how long they last (KIP-1222). Version 0 was for Kafka 4.0's early access.
 """
@@ -33,7 +33,7 @@ async def _serve(request: Any, context: RequestContext) -> bytes:
     if isinstance(session, ErrorCode):
         return _response(context, {}, refusal=Refusal(session))
     errors = await acknowledge(request, session, context, names_all=True)
-    return _response(context, errors, session.borrower.lock_duration_ms)
+    return _response(context, errors, session.member.lock_duration_ms)
 
 
 def _response(context: RequestContext, errors: Errors, lock_ms: int = 0, refusal: Refusal | None = None) -> bytes:

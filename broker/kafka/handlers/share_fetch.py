@@ -1,4 +1,4 @@
-"""ShareFetch (key 78): takes a member's acknowledgements, and then lends it further records (KIP-932).
+"""ShareFetch (key 78): takes a member's acknowledgements, and then delivers further records (KIP-932).
 
 Versions 1 and 2. 2 can make the number of records strict (KIP-1206) and renew locks (KIP-1222). Version 0 was for Kafka
 4.0's early access.
@@ -19,7 +19,7 @@ from ....cluster.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ...access.partitions import limit_wait
-from ...shares.lending import Acquisition, FetchLimits
+from ...shares.delivery import Acquisition, FetchLimits
 from ..context import RequestContext
 from .shared.share_requests import Errors, Refusal, ShareResponse, acknowledge, partition_of, refusal_of, resume_session
 from .shared.share_sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
@@ -45,7 +45,7 @@ async def _serve(request: Any, context: RequestContext) -> bytes:
         got = await _acquire(request, session, context)
     # The first response of a session names all its partitions, as in Kafka.
     named = session.partitions if request.share_session_epoch == INITIAL_EPOCH else ()
-    return _response(context, named, got, errors, session.borrower.lock_duration_ms)
+    return _response(context, named, got, errors, session.member.lock_duration_ms)
 
 
 def _invalid(request: Any) -> Refusal | None:
@@ -65,15 +65,15 @@ def _invalid(request: Any) -> Refusal | None:
 
 def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     if request.share_session_epoch == INITIAL_EPOCH:
-        member, broker = (request.group_id, request.member_id), context.broker
+        key, broker = (request.group_id, request.member_id), context.broker
         # A new session ends the member's last one, which costs each of its records an attempt.
-        if broker.lender.has_member(*member) and not broker.share_sessions.is_of(*member, context.client):
+        if broker.share_manager.has_member(*key) and not broker.share_sessions.is_of(*key, context.client):
             return Refusal(ErrorCode.GROUP_AUTHORIZATION_FAILED, "another client has a session with this member id")
-        borrower = context.shares.open(*member)
-        if isinstance(borrower, ErrorCode):
-            return Refusal(borrower)
-        borrower.on_expired = partial(context.watch.let_locks_expire, request.group_id)
-        session = context.broker.share_sessions.open(borrower, context.client, context.connection_id)
+        member = context.shares.open(*key)
+        if isinstance(member, ErrorCode):
+            return Refusal(member)
+        member.on_expired = partial(context.watch.let_locks_expire, request.group_id)
+        session = context.broker.share_sessions.open(member, context.client, context.connection_id)
     elif isinstance(found := resume_session(request, context), ErrorCode):
         return Refusal(found)
     else:
@@ -81,7 +81,7 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     added = [partition_of(topic, each.partition_index) for topic in request.topics for each in topic.partitions]
     forgotten = [partition_of(topic, number) for topic in request.forgotten_topics_data for number in topic.partitions]
     if (added or forgotten) and not session.change(added, forgotten, context.entries_max):
-        session.borrower.close()
+        session.member.close()
         return Refusal(ErrorCode.INVALID_REQUEST, "the share session has more partitions than the client may see")
     return session
 
@@ -98,9 +98,9 @@ async def _acquire(request: Any, session: ShareSession, context: RequestContext)
         min_bytes=min(request.min_bytes, max_bytes),
         max_wait_ms=limit_wait(request.max_wait // _MS),
     )
-    got = await context.shares.acquire(session.borrower, tuple(session.partitions), limits)
+    got = await context.shares.acquire(session.member, tuple(session.partitions), limits)
     if throttle is not None and any(each.ranges for each in got) and not throttle.take_turn(context.connection_id):
-        session.borrower.give_back(got)
+        session.member.give_back(got)
         return [each for each in got if each.error]
     return got
 

@@ -119,7 +119,7 @@ _KINDS: Final[Sequence[Callable[[Random, Request, Sequence[Request]], bytes]]] =
 
 
 def damaged(random: Random, request: Request, others: Sequence[Request]) -> bytes:
-    """A damaged version of a request; `others` lend their parts."""
+    """A damaged version of a request; it may contain parts of `others`."""
     if len(request.frame) < HEADER_BYTES:
         return _noise(random, request, others)
     if request.end - request.begin >= _BATCH_BYTES_MIN and random.random() < 0.7:

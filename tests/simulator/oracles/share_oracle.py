@@ -1,7 +1,8 @@
 """Rules S1 to S4, S7 and S8: follows each record of a share group through its deliveries.
 
-It sees what leaders lend and which acknowledgements they apply, even if the response is lost, and keeps its own account
-of locks and counts. A record is known by its place and its value, since an unclean election gives offsets out again.
+It sees what leaders deliver and which acknowledgements they apply, even if the response is lost, and keeps its own
+account of locks and counts. A record is known by its place and its value, since an unclean election gives offsets out
+again.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition
+from klamm.broker.shares.fetch_builder import ShareFetchBuilder
 from klamm.broker.shares.led_partition import LedPartition
-from klamm.broker.shares.lender import LocalLender
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, Acquisition
-from klamm.broker.shares.loan import Loan
-from klamm.broker.shares.share_partition import LendingRules
+from klamm.broker.shares.partition_manager import SharePartitionManager
+from klamm.broker.shares.share_partition import DeliveryRules
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
@@ -35,14 +36,14 @@ class Job:
     name: tuple[int, int, bytes | None]  # partition, offset and value
     next_count: int = 1  # the lowest that its next delivery may have
     is_accepted: bool = False  # a leader has applied that; it may not have been stored
-    is_given_up: bool = False  # the same for a reject, or it has had its last attempt
+    is_archived: bool = False  # the same for a reject, or it has had its last attempt
     final_by: AcknowledgeType | None = None  # a leader has confirmed that
 
 
 @dataclass
 class Delivery:
     job: Job
-    lender: LocalLender
+    share_manager: SharePartitionManager
     member_id: str
     count: int
     due_ms: int  # the end of the lock; after the delivery, of the pause
@@ -62,19 +63,19 @@ def values_of(acquisition: Acquisition) -> dict[int, bytes | None]:
 class ShareOracle:
     """Of one group that reads one topic."""
 
-    def __init__(self, hooks: Hooks, report: Report, rules: LendingRules, now_ms: Callable[[], int]) -> None:
+    def __init__(self, hooks: Hooks, report: Report, rules: DeliveryRules, now_ms: Callable[[], int]) -> None:
         self._report = report
         self._rules = rules
         self._now_ms = now_ms
         # The last delivery of each offset, by partition and state epoch.
         self._epochs: defaultdict[tuple[int, int], dict[int, Delivery]] = defaultdict(dict)
-        self._sessions: dict[tuple[LocalLender, str], Collection[int]] = {}
+        self._sessions: dict[tuple[SharePartitionManager, str], Collection[int]] = {}
         self.jobs: dict[tuple[int, int, bytes | None], Job] = {}
         self.applied: list[tuple[Delivery, AcknowledgeType]] = []  # by the acknowledgement that a leader got last
         self.delivery_count = 0
         self._resetting: set[int] = set()
         self._has_seen_reset = False
-        hooks.after(Loan, "take_from", self._lent)
+        hooks.after(ShareFetchBuilder, "take_from", self._acquired)
         hooks.around(LedPartition, "acknowledge", self._acknowledge)
 
     def resets(self, number: int) -> None:
@@ -89,37 +90,39 @@ class ShareOracle:
 
     # --- deliveries ------------------------------------------------------------------------------------------
 
-    def _lent(self, acquisition: Acquisition | None, loan: Loan, led: LedPartition) -> None:
+    def _acquired(self, acquisition: Acquisition | None, builder: ShareFetchBuilder, led: LedPartition) -> None:
         if acquisition is None or not acquisition.ranges:
             return
-        number, member_id, now_ms = led.name.partition, loan._demand.member_id, self._now_ms()
+        number, member_id, now_ms = led.name.partition, builder._demand.member_id, self._now_ms()
         deliveries, values = self._epochs[number, led.state.state_epoch], values_of(acquisition)
-        if number not in self._sessions.get((led._lender, member_id), ()):
+        if number not in self._sessions.get((led._share_manager, member_id), ()):
             self._report("S8", f"{member_id} got records of partition {number}, which is not in its session")
         for first_offset, last_offset, count in acquisition.ranges:
             for offset in range(first_offset, last_offset + 1):
                 name = number, offset, values.get(offset)
                 job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
                 self._check(job, deliveries.get(offset), member_id, count)
-                deliveries[offset] = Delivery(job, led._lender, member_id, count, now_ms + self._rules.lock_duration_ms)
+                deliveries[offset] = Delivery(
+                    job, led._share_manager, member_id, count, now_ms + self._rules.lock_duration_ms
+                )
                 job.next_count = count
-                job.is_given_up |= count >= self._rules.delivery_count_limit
+                job.is_archived |= count >= self._rules.delivery_count_limit
                 self.delivery_count += 1
         locks = sum(not each.has_ended and each.due_ms > now_ms for each in deliveries.values())
         if locks > self._rules.max_record_locks:
             self._report("S4", f"partition {number} has {locks} locks, but the limit is {self._rules.max_record_locks}")
 
     def _check(self, job: Job, earlier: Delivery | None, member_id: str, count: int) -> None:
-        lent = f"{job.name} was lent to {member_id} with count {count}"
+        event = f"{job.name} was delivered to {member_id} with count {count}"
         if job.final_by is not None:
-            self._report("S2", f"{lent} after its {job.final_by.name} was confirmed")
+            self._report("S2", f"{event} after its {job.final_by.name} was confirmed")
         elif earlier is not None and self._now_ms() < earlier.due_ms:
             if earlier.has_ended:
-                self._report("S4", f"{lent} before the end of its pause")
+                self._report("S4", f"{event} before the end of its pause")
             else:
-                self._report("S1", f"{lent} while {earlier.member_id} held it")
+                self._report("S1", f"{event} while {earlier.member_id} held it")
         elif not job.next_count <= count <= self._rules.delivery_count_limit:
-            self._report("S4", f"{lent}, not from {job.next_count} to {self._rules.delivery_count_limit}")
+            self._report("S4", f"{event}, not from {job.next_count} to {self._rules.delivery_count_limit}")
 
     # --- acknowledgements ------------------------------------------------------------------------------------
 
@@ -150,7 +153,7 @@ class ShareOracle:
             pause_ms = self._rules.retry_backoff_ms * 2 ** (delivery.count - 1)
             delivery.due_ms += min(pause_ms, self._rules.retry_backoff_max_ms)
         delivery.job.is_accepted |= kind in (AcknowledgeType.ACCEPT, AcknowledgeType.GAP)
-        delivery.job.is_given_up |= kind is AcknowledgeType.REJECT
+        delivery.job.is_archived |= kind is AcknowledgeType.REJECT
 
     def confirmed(self, applied: Iterable[tuple[Delivery, AcknowledgeType]]) -> None:
         """The leader has responded without an error to the request that these were `applied` for."""
@@ -163,16 +166,20 @@ class ShareOracle:
     # --- sessions --------------------------------------------------------------------------------------------
 
     def change_session(
-        self, lender: LocalLender, member_id: str, numbers: Collection[int], change: Callable[[], object]
+        self,
+        share_manager: SharePartitionManager,
+        member_id: str,
+        numbers: Collection[int],
+        change: Callable[[], object],
     ) -> None:
         """Calls `change`, after which the member's session at this leader has these partitions."""
-        self._sessions[lender, member_id] = numbers
+        self._sessions[share_manager, member_id] = numbers
         for (number, _), epoch in self._epochs.items():
             for each in () if number in numbers else epoch.values():
-                if each.member_id == member_id and each.lender is lender and not each.has_ended:
+                if each.member_id == member_id and each.share_manager is share_manager and not each.has_ended:
                     each.has_ended, each.due_ms = True, 0
         change()
-        for led in lender.partitions:
+        for led in share_manager.partitions:
             if led.name.partition not in numbers and led.state.core is not None and led.state.core.holds(member_id):
                 self._report("S8", f"{member_id} has left {led.partition}, and still holds records of it")
 
@@ -182,14 +189,14 @@ class ShareOracle:
         """`required` are the records in the log that the group had to get, and `aborted` those that it must not."""
         for record in aborted:
             if _name_of(record) in self.jobs:
-                self._report("S1", f"{_name_of(record)} was lent under read_committed, but is aborted")
+                self._report("S1", f"{_name_of(record)} was delivered under read_committed, but is aborted")
         written = set(map(_origin_of, letters))
         for name in map(_name_of, required):
             job, has_letter = self.jobs.get(name, Job(name)), not written.isdisjoint((name, (*name[:2], None)))
-            if not job.is_accepted and not job.is_given_up:
+            if not job.is_accepted and not job.is_archived:
                 self._report("S3", f"{name} was skipped")
             elif self._rules.has_dead_letters and not has_letter and self._needs_letter(job):
-                self._report("S7", f"{name} was given up, and has no dead letter")
+                self._report("S7", f"{name} was archived, and has no dead letter")
             elif name in written and job.final_by is AcknowledgeType.ACCEPT and not self._has_seen_reset:
                 self._report("S2", f"{name} has a dead letter, though its ACCEPT was confirmed")
 

@@ -1,4 +1,5 @@
-"""The brokers of the world of share groups: those of the world of transactions, with a real lender and forwarder.
+"""The brokers of the world of share groups: those of the world of transactions, with a real share partition manager and
+forwarder.
 
 Only the links between them are simulated.
 """
@@ -17,7 +18,7 @@ from klamm.broker.peers.links import Link
 from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
-from klamm.broker.shares.lender import LocalLender
+from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.state_requests import ask_over
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.image import MetadataImage
@@ -59,7 +60,7 @@ class ShareBroker(TransactionBroker):
 
     world: ShareWorld
     forwarder: Forwarder
-    lender: LocalLender
+    share_manager: SharePartitionManager
     _settings: tuple[GroupSettings, GroupSettings] | None = None
 
     def new_groups(self, manager: ReplicaManager, **more: Any) -> GroupCoordinator:
@@ -74,7 +75,7 @@ class ShareBroker(TransactionBroker):
         links.to = link_to  # type: ignore[method-assign]
         groups = super().new_groups(manager, ask_broker=partial(ask_over, links))
         store = CoordinatorStore(groups.coordinator_of, partial(ask_over, links), groups.write_share_state, self.clock)
-        self.lender = LocalLender(
+        self.share_manager = SharePartitionManager(
             replicas=manager,
             store=self.world.stored.watching(store),
             forwarder=self.forwarder,
@@ -85,7 +86,7 @@ class ShareBroker(TransactionBroker):
             sessions_max=100,
             on_fatal=self.world.fatal,
         )
-        answers = LeaderAnswers(manager, self.lender, lambda: self.image)
+        answers = LeaderAnswers(manager, self.share_manager, lambda: self.image)
         self.forwarder.service.handlers["share_state"] = StateService(groups, answers).handle
         return groups
 
@@ -103,8 +104,8 @@ class ShareBroker(TransactionBroker):
 
     async def apply(self, manager: ReplicaManager, old: MetadataImage, new: MetadataImage) -> None:
         await super().apply(manager, old, new)
-        self.lender.metadata_applied(new)
+        self.share_manager.metadata_applied(new)
 
     async def _shut_down_parts(self) -> None:
-        await self.lender.shutdown()
+        await self.share_manager.shutdown()
         await super()._shut_down_parts()

@@ -12,8 +12,8 @@ from harness.record_batches import record_batch
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.share_request import ShareHeartbeatRequest, ShareHeartbeatResult
 from klamm.broker.replication.partition_request import ACKS_ALL, PartitionProduce
-from klamm.broker.shares.borrower import LocalBorrower
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
+from klamm.broker.shares.share_member import ShareMember
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from simulator.ledger import Place
@@ -48,7 +48,7 @@ async def produce(world: ShareWorld, random: Random) -> None:
 class _Session(NamedTuple):
     broker_id: BrokerId
     process: int
-    borrower: LocalBorrower
+    member: ShareMember
 
 
 class Member:
@@ -111,7 +111,7 @@ class Member:
         """Fetches, and decides on what it got. False if the session is of no more use."""
         random = self.random
         limits = FetchLimits(random.choice((1, 3, 50)), random.random() < 0.5, random.choice((1, 10_000)), 1, _WAIT_MS)
-        got = await self._ask(session.broker_id, lambda _: session.borrower.acquire(limits))
+        got = await self._ask(session.broker_id, lambda _: session.member.acquire(limits))
         for acquisition in got or ():
             if acquisition.ranges and random.random() < 0.9:  # otherwise it keeps them until their locks end
                 await self._decide(session, acquisition)
@@ -133,19 +133,19 @@ class Member:
         """Fetches from the first partition twice, with a pause, and decides nothing."""
         session = await self.open((0,), broker)
         limits = FetchLimits(1, True, 1, 1, 20)
-        await self._ask(broker.broker_id, lambda _: session.borrower.acquire(limits))
+        await self._ask(broker.broker_id, lambda _: session.member.acquire(limits))
         await meanwhile()
-        await self._ask(broker.broker_id, lambda _: session.borrower.acquire(limits._replace(max_records=50)))
+        await self._ask(broker.broker_id, lambda _: session.member.acquire(limits._replace(max_records=50)))
         self._disconnect()
 
     # --- without faults --------------------------------------------------------------------------------------
 
     async def drain(self, broker: ShareBroker, numbers: Collection[int]) -> None:
-        """Accepts whatever this leader lends. It waits for so long that a lost wake-up is never made up for."""
+        """Accepts whatever this leader delivers. It waits for so long that a lost wake-up is never made up for."""
         session = await self.open(numbers, broker)
         try:
             while True:
-                for each in await session.borrower.acquire(FetchLimits(50, False, 10_000, 1, 600_000)):
+                for each in await session.member.acquire(FetchLimits(50, False, 10_000, 1, 600_000)):
                     if each.ranges:
                         await self.acknowledge(session, each.partition, _verdicts(each, lambda: _ACCEPT), broker)
                     await asyncio.sleep(0.001)
@@ -157,9 +157,12 @@ class Member:
     async def open(self, numbers: Collection[int], broker: ShareBroker) -> _Session:
         opened = []
         self.world.oracle.change_session(
-            broker.lender, self.member_id, (), lambda: opened.append(broker.lender.open(GROUP, self.member_id))
+            broker.share_manager,
+            self.member_id,
+            (),
+            lambda: opened.append(broker.share_manager.open(GROUP, self.member_id)),
         )
-        assert isinstance(opened[0], LocalBorrower)
+        assert isinstance(opened[0], ShareMember)
         self._sessions.append(session := _Session(broker.broker_id, broker.process, opened[0]))
         self._change(session, numbers)
         return session
@@ -169,25 +172,25 @@ class Member:
     ) -> bool:
         oracle = self.world.oracle
         applied = oracle.applied = []  # the leader applies them before it awaits anything
-        errors = await session.borrower.acknowledge({partition: given})
+        errors = await session.member.acknowledge({partition: given})
         if not errors[partition]:
             oracle.confirmed(applied)
         return True
 
     def _is_open(self, session: _Session) -> bool:
-        return not session.borrower.is_closed and self.world.brokers[session.broker_id].process == session.process
+        return not session.member.is_closed and self.world.brokers[session.broker_id].process == session.process
 
     def _change(self, session: _Session, numbers: Collection[int]) -> None:
         if self._is_open(session):
             names = {place.partition: self.world.name_of(place) for place in self.world.outputs}
             added = [name for number, name in names.items() if number in numbers]
             removed = [name for number, name in names.items() if number not in numbers]
-            change = partial(session.borrower.change_partitions, added, removed)
-            self.world.oracle.change_session(session.borrower._lender, self.member_id, numbers, change)
+            change = partial(session.member.change_partitions, added, removed)
+            self.world.oracle.change_session(session.member._share_manager, self.member_id, numbers, change)
 
     def _disconnect(self) -> None:
         for session in filter(self._is_open, self._sessions):
-            self.world.oracle.change_session(session.borrower._lender, self.member_id, (), session.borrower.close)
+            self.world.oracle.change_session(session.member._share_manager, self.member_id, (), session.member.close)
         self._sessions.clear()
 
 

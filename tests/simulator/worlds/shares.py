@@ -1,7 +1,7 @@
 """A small world for share groups: the world of transactions, in which a share group reads the topic "out".
 
-Lenders, coordinators, the writer of dead letters, logs and replicas are real (`share_broker.py`). Faults strike between
-any two writes. In some histories the jobs are written in transactions, of which some abort.
+Share partition managers, coordinators, the writer of dead letters, logs and replicas are real (`share_broker.py`).
+Faults strike between any two writes. In some histories the jobs are written in transactions, of which some abort.
 
 Run one history with `play(seed)`; it raises the first broken rule.
 """
@@ -19,7 +19,7 @@ from harness.virtual_loop import VirtualClock, VirtualLoop
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares.leased_state import LEASE_MS
-from klamm.broker.shares.share_partition import LendingRules
+from klamm.broker.shares.share_partition import DeliveryRules
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP
 from klamm.proto.command_pb2 import ALTER_CONFIG_SET, IncrementalAlterConfigsCommand
 from klamm.proto.errors import CorruptRecordError
@@ -60,7 +60,7 @@ class ShareWorld(TransactionWorld):
         super().__init__(loop, random)
         self.began_ms = self.now_ms
         choice = random.choice
-        self.rules = LendingRules(
+        self.rules = DeliveryRules(
             choice((2, 3, 5)), choice((200, 500)), choice((4, 12, 100)), choice((0, 30)), 100, random.random() < 0.7
         )
         self.is_read_committed = random.random() < 0.5
@@ -235,7 +235,7 @@ class ShareWorld(TransactionWorld):
         self.oracle.check_end(required, aborted, await self._read(DEAD_LETTERS, 0, read_committed=False))
 
     def _compacted_anywhere(self, number: int, records: list[Record]) -> set[int]:
-        """The offsets of superseded records that a replica no longer has. While it led, it could not lend them."""
+        """The offsets of superseded records that a replica no longer has. While it led, it could not deliver them."""
         if not self.image.topic_config(JOBS).compacted:
             return set()
         latest = {record.key: record.offset for record in records}

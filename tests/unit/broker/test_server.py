@@ -71,7 +71,7 @@ def stopped(
                 await asyncio.wait_for(logged.wait(), 10)
 
         names = "lifecycle transactions groups replica_manager kafka service grpc metadata metrics"
-        for name in (*names.split(), "metadata_store", "log_dirs", "controller", "lender", "forwarder"):
+        for name in (*names.split(), "metadata_store", "log_dirs", "controller", "share_manager", "forwarder"):
             setattr(server, f"_{name}", Recorder(name, calls, on_call))
         server._stall_watch = SimpleNamespace(stop=lambda: None)  # type: ignore[assignment]
         server._jobs = SimpleNamespace(shutdown=lambda: None)  # type: ignore[assignment]

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import NONE_ID, TopicId, TopicIdPartition
 from .....proto.kafka_types import WireWriter
-from ....shares.lending import Acknowledgement, AcknowledgeType
+from ....shares.delivery import Acknowledgement, AcknowledgeType
 from ...context import RequestContext
 from .leader_hints import HINTED_ERRORS, LeaderHints
 from .share_sessions import FINAL_EPOCH, ShareSession
@@ -37,7 +37,7 @@ class Refusal(NamedTuple):
 
 def refusal_of(request: Any, context: RequestContext) -> Refusal | None:
     """Why the request is refused, whatever its session is."""
-    if not context.broker.lender.is_enabled:
+    if not context.broker.share_manager.is_enabled:
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, "share groups need share.version 1; see `klamm features`")
     if not request.group_id:
         return Refusal(ErrorCode.INVALID_REQUEST, "the group id must not be empty")
@@ -76,9 +76,9 @@ async def acknowledge(
         if found:
             valid[partition] = found
     # Also without acknowledgements: the call counts as a sign of life.
-    errors.update(await context.shares.acknowledge(session.borrower, valid))
+    errors.update(await context.shares.acknowledge(session.member, valid))
     if request.share_session_epoch == FINAL_EPOCH:
-        session.borrower.close_in_order()
+        session.member.close_in_order()
     return errors
 
 

@@ -15,7 +15,7 @@ from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ClientLimit
 
 if TYPE_CHECKING:
     from ....security.identity import ClientIdentity
-    from ....shares.borrower import LocalBorrower
+    from ....shares.share_member import ShareMember
 
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
@@ -26,12 +26,12 @@ _Key = tuple[str, str]
 
 
 class ShareSession:
-    """Of one member at this broker."""
+    """The share session of one member at this broker."""
 
-    __slots__ = ("borrower", "client", "connection_id", "next_epoch", "partitions")
+    __slots__ = ("client", "connection_id", "member", "next_epoch", "partitions")
 
-    def __init__(self, borrower: LocalBorrower, client: ClientIdentity, connection_id: int) -> None:
-        self.borrower: Final = borrower
+    def __init__(self, member: ShareMember, client: ClientIdentity, connection_id: int) -> None:
+        self.member: Final = member
         self.client: Final = client
         self.connection_id = connection_id
         self.next_epoch = 1
@@ -50,7 +50,7 @@ class ShareSession:
 
 
 class ShareSessions:
-    """All of one broker. The lender limits their number, since each has a borrower."""
+    """The share sessions of one broker. `SharePartitionManager` limits their number."""
 
     def __init__(self) -> None:
         self._sessions: dict[_Key, ShareSession] = {}
@@ -59,11 +59,11 @@ class ShareSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def open(self, borrower: LocalBorrower, client: ClientIdentity, connection_id: int) -> ShareSession:
-        """The session lasts as long as the new borrower, which has closed the member's earlier one."""
-        session = self._sessions[borrower.group_id, borrower.member_id] = ShareSession(borrower, client, connection_id)
+    def open(self, member: ShareMember, client: ClientIdentity, connection_id: int) -> ShareSession:
+        """The session lasts as long as `member`. Opening that has already closed the member's earlier session."""
+        session = self._sessions[member.group_id, member.member_id] = ShareSession(member, client, connection_id)
         self._by_connection.setdefault(connection_id, {})[session] = None
-        borrower.close_when_idle(lambda: self._forget(session))
+        member.close_when_idle(lambda: self._forget(session))
         return session
 
     def is_of(self, group_id: str, member_id: str, client: ClientIdentity) -> bool:
@@ -90,10 +90,10 @@ class ShareSessions:
     def connection_closed(self, connection_id: int) -> None:
         """Releases the records of the connection's members at once, instead of when their locks end."""
         for session in tuple(self._by_connection.get(connection_id, ())):
-            session.borrower.close()
+            session.member.close()
 
     def _forget(self, session: ShareSession) -> None:
-        del self._sessions[session.borrower.group_id, session.borrower.member_id]
+        del self._sessions[session.member.group_id, session.member.member_id]
         self._leave_connection(session)
 
     def _leave_connection(self, session: ShareSession) -> None:

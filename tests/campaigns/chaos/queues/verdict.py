@@ -50,9 +50,9 @@ def breaches(jobs: Iterable[str], dead_letters: Collection[str], events: Iterabl
 
 
 def _is_delivered_after_accept(story: list[Event]) -> bool:
-    """A worker can see a job late that was lent to it before the accept: it or its broker was paused, or the job waited
-    in its buffer. Such a delivery has no higher count. With the same count it is from an earlier leader, so it cannot
-    be accepted too.
+    """A worker can see a job late that was delivered to it before the accept: it or its broker was paused, or the job
+    waited in its buffer. Such a delivery has no higher count. With the same count it is from an earlier leader, so it
+    cannot be accepted too.
     """
     accepts = [each for each in story if each.what == "accepted"]
     if not accepts:

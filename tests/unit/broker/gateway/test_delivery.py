@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from harness.kafka_listener import soon
-from harness.lending import GROUP, Lending, with_lending
+from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.gateway import reading
 from klamm.broker.gateway.caller import Caller
 from klamm.broker.gateway.job_source import JobSource, Session
@@ -17,7 +17,7 @@ from klamm.broker.gateway.leases import Leases
 from klamm.broker.gateway.memory import RESPONSE_BYTES, reserved
 from klamm.broker.gateway.outbox import Outbox
 from klamm.broker.rpc.response_budget import ConnectionMemory, ResponseBudget
-from klamm.broker.shares.lending import FetchLimits
+from klamm.broker.shares.delivery import FetchLimits
 from klamm.proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, BrokerId
 from klamm.proto.records_pb2 import Job, ReadRequest
@@ -31,7 +31,7 @@ class Client:
 
     group_id, member_id, leader_count = GROUP, "a", 1
 
-    def __init__(self, it: Lending) -> None:
+    def __init__(self, it: ShareLeader) -> None:
         large = it.broker.replica_manager.large_responses
         self.memory = ConnectionMemory("peer", ResponseBudget(3 * RESPONSE_BYTES), large, pytest.fail)
         view: Any = SimpleNamespace(throttle=None, partitions=SimpleNamespace(may_read=bool))
@@ -42,8 +42,8 @@ class Client:
         self.may_arrive = asyncio.Event()
         self.may_arrive.set()
         self._it = it
-        leases, handlers = Leases(it.lender, it.forwarder), it.forwarder.service.handlers
-        handlers.update(borrow=leases.borrow, close_session=leases.close_session)
+        leases, handlers = Leases(it.share_manager, it.forwarder), it.forwarder.service.handlers
+        handlers.update(open_session=leases.open_session, close_session=leases.close_session)
         handlers.update(take=self._slowed(leases.take), read=self._slowed(handlers["read"]))
 
     def _slowed(self, handler: Any) -> Any:
@@ -64,8 +64,8 @@ class Client:
         self.outbox.add_credit(-len(jobs))
 
 
-@with_lending()
-async def test_a_job_that_is_on_its_way_when_its_stream_ends_loses_no_attempt(it: Lending) -> None:
+@with_share_leader()
+async def test_a_job_that_is_on_its_way_when_its_stream_ends_loses_no_attempt(it: ShareLeader) -> None:
     client = Client(it)
     source = client.source()
     running = asyncio.create_task(source.run())
@@ -77,7 +77,7 @@ async def test_a_job_that_is_on_its_way_when_its_stream_ends_loses_no_attempt(it
     await soon(lambda: len(client.responses) == 2)
     running.cancel()
     source.close()
-    await soon(lambda: not it.lender.borrowers)
+    await soon(lambda: not it.share_manager.members)
     other, counts = it.member("b"), {}
     while len(counts) < 3:
         for first, last, count in (await other.acquire(FetchLimits(9, True, 1 << 20, 1, 9_000)))[0].ranges:
@@ -85,8 +85,8 @@ async def test_a_job_that_is_on_its_way_when_its_stream_ends_loses_no_attempt(it
     assert counts == {0: 2, 1: 1, 2: 1}
 
 
-@with_lending()
-async def test_a_small_batch_with_a_large_record_is_read_only_as_often_as_there_is_room(it: Lending) -> None:
+@with_share_leader()
+async def test_a_small_batch_with_a_large_record_is_read_only_as_often_as_there_is_room(it: ShareLeader) -> None:
     client = Client(it)
     await it.fill(1, size=LARGE, compression=GZIP)
     most = 0
@@ -102,8 +102,8 @@ async def test_a_small_batch_with_a_large_record_is_read_only_as_often_as_there_
     assert most <= 2 and any(each.too_large_bytes > LARGE for each in client.responses)
 
 
-@with_lending()
-async def test_a_large_job_waits_for_the_memory_of_all_connections_and_loses_no_attempt(it: Lending) -> None:
+@with_share_leader()
+async def test_a_large_job_waits_for_the_memory_of_all_connections_and_loses_no_attempt(it: ShareLeader) -> None:
     client, large = Client(it), it.broker.replica_manager.large_responses
     await it.fill(1, size=USUAL_BATCH_BYTES_MAX + 1, compression=GZIP)
     large.hold("others", large.free_bytes, lambda: None)
@@ -118,8 +118,10 @@ async def test_a_large_job_waits_for_the_memory_of_all_connections_and_loses_no_
 
 
 @pytest.mark.slow
-@with_lending()
-async def test_the_room_that_is_reserved_for_a_large_record_does_not_keep_its_leader_from_reading(it: Lending) -> None:
+@with_share_leader()
+async def test_the_room_that_is_reserved_for_a_large_record_does_not_keep_its_leader_from_reading(
+    it: ShareLeader,
+) -> None:
     client, large = Client(it), it.broker.replica_manager.large_responses
     await it.broker.create_topic("large", [1], **{"max.message.bytes": str(2 * USUAL_BATCH_BYTES_MAX)})
     await it.fill(1, topic="large", size=USUAL_BATCH_BYTES_MAX)
@@ -132,8 +134,8 @@ async def test_the_room_that_is_reserved_for_a_large_record_does_not_keep_its_le
     assert [job.delivery_count for job in client.jobs] == [1]
 
 
-@with_lending()
-async def test_reserved_room_keeps_other_connections_from_reserving(it: Lending) -> None:
+@with_share_leader()
+async def test_reserved_room_keeps_other_connections_from_reserving(it: ShareLeader) -> None:
     large = it.broker.replica_manager.large_responses
     async with reserved(Client(it).memory, large.free_bytes // 2):
         waiting = asyncio.create_task(Client(it).memory.until_free(USUAL_BATCH_BYTES_MAX + 1))

@@ -11,7 +11,7 @@ from uuid import uuid4
 from harness.strange_batches import batch, record
 from klamm.broker.gateway.leases import Leases
 from klamm.broker.peers.decoding import BatchCache
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition
 from klamm.proto import records_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
@@ -21,8 +21,8 @@ PARTITION = TopicIdPartition(uuid4(), 0)
 EXPIRED = 7
 
 
-class Borrower:
-    """Lends offsets 0 to 5 of one batch, and does not hold `EXPIRED`."""
+class FakeMember:
+    """Delivers offsets 0 to 5 of one batch, and does not hold `EXPIRED`."""
 
     is_closed, group_id, lock_duration_ms = False, "group", 30_000
 
@@ -46,38 +46,38 @@ class Borrower:
         async def respond() -> ForwardedResponse:
             async with asyncio.TaskGroup() as tasks:
                 forwarder: Any = SimpleNamespace(batches=BatchCache(), links=SimpleNamespace(spawn=tasks.create_task))
-                lender: Any = SimpleNamespace(open=lambda *_: self)
-                leases, held = Leases(lender, forwarder), {}
+                share_manager: Any = SimpleNamespace(open=lambda *_: self)
+                leases, held = Leases(share_manager, forwarder), {}
                 partitions = [{"topic": "jobs", "topic_id": PARTITION.topic_id.bytes}]
-                await leases.borrow(ForwardedRequest(borrow={"partitions": partitions}), held)
+                await leases.open_session(ForwardedRequest(open_session={"partitions": partitions}), held)
                 return await getattr(leases, content)(ForwardedRequest(**{content: fields}), held)
 
         return asyncio.run(respond())
 
 
 def test_offsets_without_a_record_are_gaps() -> None:
-    borrower = Borrower(batch(record(1) + record(4), 2, last_offset_delta=5))
-    assert [job.record.offset for job in borrower.serve("take", max_bytes=1_000).jobs] == [1, 4]
-    assert borrower.applied == [(0, 0, AcknowledgeType.GAP), (2, 3, AcknowledgeType.GAP), (5, 5, AcknowledgeType.GAP)]
+    member = FakeMember(batch(record(1) + record(4), 2, last_offset_delta=5))
+    assert [job.record.offset for job in member.serve("take", max_bytes=1_000).jobs] == [1, 4]
+    assert member.applied == [(0, 0, AcknowledgeType.GAP), (2, 3, AcknowledgeType.GAP), (5, 5, AcknowledgeType.GAP)]
 
 
 def test_records_beyond_the_size_of_a_response_are_returned() -> None:
-    borrower = Borrower(batch(b"".join(record(number, value=bytes(600)) for number in range(6)), 6))
-    assert [job.record.offset for job in borrower.serve("take", max_bytes=1_000).jobs] == [0, 1]
-    assert borrower.applied == [(2, 5, AcknowledgeType.RETURN)]
+    member = FakeMember(batch(b"".join(record(number, value=bytes(600)) for number in range(6)), 6))
+    assert [job.record.offset for job in member.serve("take", max_bytes=1_000).jobs] == [0, 1]
+    assert member.applied == [(2, 5, AcknowledgeType.RETURN)]
 
 
 def test_a_batch_that_cannot_be_decoded_is_a_failed_attempt() -> None:
-    borrower = Borrower(batch(b"no gzip", 6, attributes=1))
-    response = borrower.serve("take", max_bytes=1_000)
+    member = FakeMember(batch(b"no gzip", 6, attributes=1))
+    response = member.serve("take", max_bytes=1_000)
     assert not response.jobs
     assert "offsets 0 to 5 of jobs-0 cannot be decoded" in response.warnings[0]
-    assert borrower.applied == [(0, 5, AcknowledgeType.RELEASE)]
+    assert member.applied == [(0, 5, AcknowledgeType.RELEASE)]
 
 
 def test_an_expired_lock_does_not_fail_the_other_acknowledgements() -> None:
-    borrower = Borrower()
+    member = FakeMember()
     asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (8, EXPIRED, 6)]
-    errors = borrower.serve("acknowledge", acknowledgements=asked).error_codes
+    errors = member.serve("acknowledge", acknowledgements=asked).error_codes
     assert errors == [ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE, ErrorCode.NONE]
-    assert borrower.applied == [(8, 8, AcknowledgeType.ACCEPT), (6, 6, AcknowledgeType.ACCEPT)]
+    assert member.applied == [(8, 8, AcknowledgeType.ACCEPT), (6, 6, AcknowledgeType.ACCEPT)]

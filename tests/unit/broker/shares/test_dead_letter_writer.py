@@ -1,4 +1,4 @@
-"""Dead letters from a real lender into a real log."""
+"""Dead letters from a real share partition manager into a real log."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from harness.lending import GROUP, Lending, with_lending
+from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion
 from klamm.broker.shares import dead_letter_writer
-from klamm.broker.shares.borrower import LocalBorrower
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, FetchLimits, Progress
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, FetchLimits, Progress
+from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.share_partition import EXHAUSTED, REJECTED
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.proto.errors import ErrorCode
@@ -31,43 +31,43 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dead_letter_writer, "RETRY_SECONDS", 0.002)
 
 
-async def prepare(lending: Lending, *, copies: bool = True, **topic: str) -> None:
-    lending.broker.cluster.create_topic("dlq.t", 1, 1, **topic)
-    await lending.replay()
-    lending.configure(errors_deadletterqueue_topic_name="dlq.t", errors_deadletterqueue_copy_record_enable=copies)
+async def prepare(leader: ShareLeader, *, copies: bool = True, **topic: str) -> None:
+    leader.broker.cluster.create_topic("dlq.t", 1, 1, **topic)
+    await leader.replay()
+    leader.configure(errors_deadletterqueue_topic_name="dlq.t", errors_deadletterqueue_copy_record_enable=copies)
 
 
-async def produce(lending: Lending, key: bytes | None, value: bytes | None, *headers: tuple[str, Any]) -> None:
+async def produce(leader: ShareLeader, key: bytes | None, value: bytes | None, *headers: tuple[str, Any]) -> None:
     builder = new_builder(1)
-    builder.append(0, lending.wall_ms(), key, value, list(headers))
+    builder.append(0, leader.wall_ms(), key, value, list(headers))
     batch = PartitionProduce("t", None, 0, None, bytes(build_batch(builder, 0)))
-    [outcome] = await lending.broker.replica_manager.appender.produce([batch], 1, 1_000)
+    [outcome] = await leader.broker.replica_manager.appender.produce([batch], 1, 1_000)
     assert not outcome.error
 
 
-async def reject_all(lending: Lending, reason: str = "", member: LocalBorrower | None = None) -> LocalBorrower:
-    member = member or lending.member("a")
+async def reject_all(leader: ShareLeader, reason: str = "", member: ShareMember | None = None) -> ShareMember:
+    member = member or leader.member("a")
     (got,) = await member.acquire(LIMITS)
     rejects = [Acknowledgement(first, last, AcknowledgeType.REJECT, reason) for first, last, _ in got.ranges]
     assert await member.acknowledge({got.partition: rejects}) == {got.partition: ErrorCode.NONE}
     return member
 
 
-async def until(lending: Lending, condition: Callable[[Progress], object], topic: str = "t") -> Progress:
-    partition = lending.partition(topic=topic)
+async def until(leader: ShareLeader, condition: Callable[[Progress], object], topic: str = "t") -> Progress:
+    partition = leader.partition(topic=topic)
     while True:
-        progress = lending.lender.progress(GROUP, partition, lending.store.snapshots.get(partition, Snapshot(0)))
+        progress = leader.share_manager.progress(GROUP, partition, leader.store.snapshots.get(partition, Snapshot(0)))
         assert isinstance(progress, Progress)
         if condition(progress):
             return progress
         await asyncio.sleep(0.002)
 
 
-async def letters(lending: Lending) -> list[Record]:
+async def letters(leader: ShareLeader) -> list[Record]:
     found: list[Record] = []
     while True:
         request = ReadRequest(topic="dlq.t", offset=len(found), max_records=10_000)
-        if not (more := (await lending.forwarder.read(request, 1 << 24, 1_000)).records):
+        if not (more := (await leader.forwarder.read(request, 1 << 24, 1_000)).records):
             return found
         found += more
 
@@ -76,18 +76,18 @@ def facts(letter: Record) -> dict[str, str]:
     return {header.key.removeprefix("__dlq.errors."): header.value.decode() for header in letter.headers}
 
 
-def problems(lending: Lending) -> list[str]:
-    current = lending.broker.replica_manager.partitions.problems.current()
+def problems(leader: ShareLeader) -> list[str]:
+    current = leader.broker.replica_manager.partitions.problems.current()
     return [problem.message for problem in current if problem.kind == ProblemKind.DEAD_LETTERS_WAIT]
 
 
-@with_lending()
-async def test_s7_a_copy_has_the_record_with_its_own_headers_and_the_reason(lending: Lending) -> None:
-    await prepare(lending, **FIT)
-    await produce(lending, b"k", None, ("trace", b"17"), ("empty", None), ("__dlq.errors.topic", b"forged"))
-    (await reject_all(lending, "no such user")).close()
-    await until(lending, lambda it: not it.lag)
-    (letter,) = await letters(lending)
+@with_share_leader()
+async def test_s7_a_copy_has_the_record_with_its_own_headers_and_the_reason(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    await produce(leader, b"k", None, ("trace", b"17"), ("empty", None), ("__dlq.errors.topic", b"forged"))
+    (await reject_all(leader, "no such user")).close()
+    await until(leader, lambda it: not it.lag)
+    (letter,) = await letters(leader)
     assert (letter.key, letter.HasField("value"), letter.headers[1].HasField("value")) == (b"k", False, False)
     assert [header.key for header in letter.headers].count("__dlq.errors.topic") == 1
     assert facts(letter) == {
@@ -102,86 +102,86 @@ async def test_s7_a_copy_has_the_record_with_its_own_headers_and_the_reason(lend
     }
 
 
-@with_lending()
-async def test_many_letters_without_copies_are_written_in_batches_that_fit(lending: Lending) -> None:
-    await prepare(lending, copies=False, max_message_bytes="2000", **FIT)
-    await lending.fill(300)
-    await reject_all(lending)
-    await until(lending, lambda it: not it.lag)
-    seen = [(facts(it)["offset"], facts(it)["message"], it.HasField("value")) for it in await letters(lending)]
+@with_share_leader()
+async def test_many_letters_without_copies_are_written_in_batches_that_fit(leader: ShareLeader) -> None:
+    await prepare(leader, copies=False, max_message_bytes="2000", **FIT)
+    await leader.fill(300)
+    await reject_all(leader)
+    await until(leader, lambda it: not it.lag)
+    seen = [(facts(it)["offset"], facts(it)["message"], it.HasField("value")) for it in await letters(leader)]
     assert seen == [(str(offset), REJECTED, False) for offset in range(300)]
 
 
-@with_lending()
-async def test_s7_records_wait_for_an_unfit_topic_and_the_reason_is_shown(lending: Lending) -> None:
-    await prepare(lending)
-    await lending.fill(2)
-    (await reject_all(lending)).close()
-    progress = await until(lending, lambda it: it.problem)
+@with_share_leader()
+async def test_s7_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader: ShareLeader) -> None:
+    await prepare(leader)
+    await leader.fill(2)
+    (await reject_all(leader)).close()
+    progress = await until(leader, lambda it: it.problem)
     assert (progress.archiving, "errors.deadletterqueue.group.enable=true" in progress.problem) == (2, True)
-    assert problems(lending) == [f"The dead letters of the share group 'g' wait. {progress.problem}."]
-    lending.broker.cluster.configure("dlq.t", **FIT)
-    await lending.replay()
-    await until(lending, lambda it: not it.lag and not it.problem)
-    assert ([letter.value for letter in await letters(lending)], problems(lending)) == ([b"0", b"1"], [])
+    assert problems(leader) == [f"The dead letters of the share group 'g' wait. {progress.problem}."]
+    leader.broker.cluster.configure("dlq.t", **FIT)
+    await leader.replay()
+    await until(leader, lambda it: not it.lag and not it.problem)
+    assert ([letter.value for letter in await letters(leader)], problems(leader)) == ([b"0", b"1"], [])
 
 
-@with_lending()
-async def test_s7_a_copy_that_is_too_large_waits_and_holds_no_other_up(lending: Lending) -> None:
-    await prepare(lending, max_message_bytes="1000", **FIT)
+@with_share_leader()
+async def test_s7_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: ShareLeader) -> None:
+    await prepare(leader, max_message_bytes="1000", **FIT)
     values = [os.urandom(2_000), b"small", b"compressible" * 1_000]
     for value in values:
-        await produce(lending, None, value)
-    await reject_all(lending)
-    progress = await until(lending, lambda it: it.problem)
+        await produce(leader, None, value)
+    await reject_all(leader)
+    progress = await until(leader, lambda it: it.problem)
     assert (progress.archiving, progress.problem.startswith("The copy of offset 0 has")) == (1, True)
-    lending.broker.cluster.configure("dlq.t", max_message_bytes="3000")
-    await lending.replay()
-    await until(lending, lambda it: not it.lag)
-    assert [letter.value for letter in await letters(lending)] == [*values[1:], values[0]]
+    leader.broker.cluster.configure("dlq.t", max_message_bytes="3000")
+    await leader.replay()
+    await until(leader, lambda it: not it.lag)
+    assert [letter.value for letter in await letters(leader)] == [*values[1:], values[0]]
 
 
-@with_lending()
-async def test_s7_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limit_late(lending: Lending) -> None:
-    await prepare(lending, max_message_bytes="1000", **FIT)
-    await produce(lending, None, value := os.urandom(2_000))
-    lending.broker.cluster.configure("dlq.t", max_message_bytes="3000")  # only the writer sees this before `replay`
-    await reject_all(lending)
-    await until(lending, lambda it: it.problem)
-    await lending.replay()
-    await until(lending, lambda it: not it.lag)
-    assert [letter.value for letter in await letters(lending)] == [value]
+@with_share_leader()
+async def test_s7_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limit_late(leader: ShareLeader) -> None:
+    await prepare(leader, max_message_bytes="1000", **FIT)
+    await produce(leader, None, value := os.urandom(2_000))
+    leader.broker.cluster.configure("dlq.t", max_message_bytes="3000")  # only the writer sees this before `replay`
+    await reject_all(leader)
+    await until(leader, lambda it: it.problem)
+    await leader.replay()
+    await until(leader, lambda it: not it.lag)
+    assert [letter.value for letter in await letters(leader)] == [value]
 
 
-@with_lending()
-async def test_s7_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(lending: Lending) -> None:
-    await prepare(lending, **FIT)
-    await lending.fill(1)
-    await lending.fill(1)
-    lending.store.snapshots[lending.partition()] = Snapshot(0, (StateRange(0, 1, RecordState.ARCHIVING, 5),))
-    await lending.broker.replica_manager.delete_records([RecordDeletion(TopicPartition("t", 0), Offset(1))], 1_000)
-    assert "next reads" in (await until(lending, lambda it: it.archiving)).problem
-    await lending.member("a").acquire(LIMITS._replace(max_wait_ms=1))
-    await until(lending, lambda it: not it.lag)
-    gone, kept = await letters(lending)
+@with_share_leader()
+async def test_s7_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    await leader.fill(1)
+    await leader.fill(1)
+    leader.store.snapshots[leader.partition()] = Snapshot(0, (StateRange(0, 1, RecordState.ARCHIVING, 5),))
+    await leader.broker.replica_manager.delete_records([RecordDeletion(TopicPartition("t", 0), Offset(1))], 1_000)
+    assert "next reads" in (await until(leader, lambda it: it.archiving)).problem
+    await leader.member("a").acquire(LIMITS._replace(max_wait_ms=1))
+    await until(leader, lambda it: not it.lag)
+    gone, kept = await letters(leader)
     assert (gone.HasField("value"), "deleted" in facts(gone)["copy.missing"]) == (False, True)
     assert (kept.value, facts(kept)["message"], "copy.missing" in facts(kept)) == (b"0", EXHAUSTED, False)
 
 
-@with_lending()
-async def test_a_missing_topic_is_created_if_the_brokers_allow_it(lending: Lending) -> None:
-    lending.configure(errors_deadletterqueue_topic_name="dlq.t")
-    await lending.fill(1)
-    await reject_all(lending)
-    assert "does not exist" in (await until(lending, lambda it: it.problem)).problem
-    lending.configure(errors_deadletterqueue_auto_create_topics_enable=True)
-    await until(lending, lambda it: not it.lag)
-    assert len(await letters(lending)) == 1
+@with_share_leader()
+async def test_a_missing_topic_is_created_if_the_brokers_allow_it(leader: ShareLeader) -> None:
+    leader.configure(errors_deadletterqueue_topic_name="dlq.t")
+    await leader.fill(1)
+    await reject_all(leader)
+    assert "does not exist" in (await until(leader, lambda it: it.problem)).problem
+    leader.configure(errors_deadletterqueue_auto_create_topics_enable=True)
+    await until(leader, lambda it: not it.lag)
+    assert len(await letters(leader)) == 1
 
 
-@with_lending()
-async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(lending: Lending) -> None:
-    await prepare(lending, **FIT)
-    await lending.fill(1, topic="dlq.t")
-    await reject_all(lending, member=lending.member("a", lending.partition(topic="dlq.t")))
-    assert (await until(lending, lambda it: not it.lag, "dlq.t")).end_offset == 1
+@with_share_leader()
+async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    await leader.fill(1, topic="dlq.t")
+    await reject_all(leader, member=leader.member("a", leader.partition(topic="dlq.t")))
+    assert (await until(leader, lambda it: not it.lag, "dlq.t")).end_offset == 1

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
 from klamm.broker.shares.share_partition import (
     REJECTED,
     UNFINISHED_MAX,
+    DeadLetterRange,
+    DeliveryRules,
     Demand,
-    GivenUp,
-    LendingRules,
     LogSlice,
     SharePartition,
 )
@@ -19,7 +19,7 @@ from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.proto.errors import ErrorCode
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW, RETURN = AcknowledgeType
-LOCK_MS = LendingRules().lock_duration_ms
+LOCK_MS = DeliveryRules().lock_duration_ms
 HUNDREDS = tuple((first, first + 99) for first in range(0, 30_000, 100))
 
 
@@ -32,7 +32,7 @@ class Queue:
         self.batches = batches
         self.end_offset = batches[-1][1] + 1
         self.snapshot = snapshot or Snapshot(0)
-        self.machine = SharePartition(self.snapshot, LendingRules(**rules))
+        self.machine = SharePartition(self.snapshot, DeliveryRules(**rules))
         self.now_ms = 0
         self.stores = True
 
@@ -76,11 +76,11 @@ def test_s4_locks_never_pass_their_limit_and_one_slow_record_stops_nothing() -> 
     assert len(queue.store().ranges) == 1
 
 
-def test_no_new_record_is_lent_while_too_many_are_unfinished() -> None:
+def test_no_new_record_is_delivered_while_too_many_are_unfinished() -> None:
     queue = Queue(has_dead_letters=True)
-    while lent := queue.take(max_records=1_000):
-        queue.say(REJECT, *lent[0][:2])
-    assert queue.machine.given_up()[-1].last_offset == UNFINISHED_MAX - 1
+    while acquired := queue.take(max_records=1_000):
+        queue.say(REJECT, *acquired[0][:2])
+    assert queue.machine.dead_letter_ranges()[-1].last_offset == UNFINISHED_MAX - 1
     queue.machine.archived(0, 4)
     assert queue.take() == [(UNFINISHED_MAX, UNFINISHED_MAX + 4, 1)]
 
@@ -91,7 +91,7 @@ def test_no_new_record_is_lent_while_too_many_are_unfinished() -> None:
         (0, 9, ErrorCode.NONE),  # below the start offset
         (5, 20, ErrorCode.NONE),
         (90, 110, ErrorCode.INVALID_RECORD_STATE),  # another member holds some
-        (200, 200, ErrorCode.INVALID_REQUEST),  # never lent
+        (200, 200, ErrorCode.INVALID_REQUEST),  # never delivered
         (20, 19, ErrorCode.INVALID_REQUEST),
     ],
 )
@@ -139,9 +139,12 @@ def test_s4_nothing_follows_from_a_change_before_it_is_stored() -> None:
     queue.stores = False
     queue.say(RELEASE, 0, 0)
     queue.say(REJECT, 1, 1, reason="no such user")
-    assert (queue.take(), queue.machine.given_up()) == ([], [])
+    assert (queue.take(), queue.machine.dead_letter_ranges()) == ([], [])
     queue.stores = True
-    assert (queue.take(), queue.machine.given_up()) == ([(0, 0, 2)], [GivenUp(1, 1, 1, "no such user")])
+    assert (queue.take(), queue.machine.dead_letter_ranges()) == (
+        [(0, 0, 2)],
+        [DeadLetterRange(1, 1, 1, "no such user")],
+    )
 
 
 def test_the_pause_doubles_up_to_its_limit() -> None:
@@ -157,7 +160,7 @@ def test_the_pause_doubles_up_to_its_limit() -> None:
         assert queue.take() == [(0, 0, count)]
 
 
-def test_lending_does_not_walk_through_the_records_that_pause() -> None:
+def test_acquiring_does_not_walk_through_the_records_that_pause() -> None:
     """After an outage there are thousands, and the broker would do nothing else."""
 
     class NotWalked(list[Any]):
@@ -182,8 +185,8 @@ def test_lending_does_not_walk_through_the_records_that_pause() -> None:
 def test_released_records_come_back_together_once_but_not_for_their_last_attempt(limit: int, sizes: list[int]) -> None:
     queue = Queue(((0, 99),), delivery_count_limit=limit)
     for size in sizes:
-        (lent,) = queue.take()
-        assert (lent[:2], queue.machine.is_lent_alone(lent)) == ((0, size - 1), size == 1)
+        (acquired,) = queue.take()
+        assert (acquired[:2], queue.machine.is_delivered_alone(acquired)) == ((0, size - 1), size == 1)
         queue.say(RELEASE, 0, size - 1)
     assert queue.machine.start_offset == 1
 
@@ -193,7 +196,7 @@ def test_released_records_come_back_together_once_but_not_for_their_last_attempt
 def test_a_record_that_crashes_its_member_takes_no_good_one_along(limit: int, reloads: bool) -> None:
     """The member fetches as much as it can get before it works, and dies with all of it."""
     queue = Queue(HUNDREDS[:5], delivery_count_limit=limit, has_dead_letters=True)
-    while held := [lent for _ in range(3) for lent in queue.take()]:
+    while held := [acquired for _ in range(3) for acquired in queue.take()]:
         if any(first <= 50 <= last for first, last, _ in held):
             queue.machine.release("a", 0)
             if reloads:
@@ -207,7 +210,7 @@ def test_a_suspect_joins_no_records_of_other_partitions() -> None:
     queue = Queue(((0, 0),))
     queue.take()
     queue.wait(LOCK_MS)
-    assert queue.take(has_company=True) == queue.take(holds_suspect=True) == []
+    assert queue.take(response_has_records=True) == queue.take(holds_suspect=True) == []
     assert queue.take() == [(0, 0, 2)]
     assert queue.machine.holds_suspect("a")
 
@@ -223,7 +226,7 @@ def test_s6_a_last_attempt_waits_for_a_member_with_no_records_but_only_for_half_
     assert queue.take("busy") == [(0, 0, 2)]
 
 
-def test_offsets_without_records_are_never_lent_and_make_no_lag() -> None:
+def test_offsets_without_records_are_never_delivered_and_make_no_lag() -> None:
     queue = Queue(((1_000_000, 1_000_004), (1_000_006, 1_000_009)))
     queue.end_offset += 1  # a marker
     assert queue.take() == [(1_000_000, 1_000_004, 1), (1_000_006, 1_000_009, 1)]
@@ -240,23 +243,26 @@ def test_deleted_records_are_skipped_but_those_in_work_still_make_dead_letters()
     queue.say(RELEASE, 0, 98)
     queue.say(REJECT, 99, 99)
     assert queue.take() == [(250, 399, 1)]
-    assert (queue.machine.start_offset, queue.machine.given_up()) == (99, [GivenUp(99, 99, 1, REJECTED)])
+    assert (queue.machine.start_offset, queue.machine.dead_letter_ranges()) == (
+        99,
+        [DeadLetterRange(99, 99, 1, REJECTED)],
+    )
 
 
-@pytest.mark.parametrize(("end_offset", "lent"), [(20, (20, 99, 1)), (60, (60, 99, 1))])
-def test_s3_records_that_replace_lost_ones_are_lent(end_offset: int, lent: tuple[int, int, int]) -> None:
+@pytest.mark.parametrize(("end_offset", "acquired"), [(20, (20, 99, 1)), (60, (60, 99, 1))])
+def test_s3_records_that_replace_lost_ones_are_delivered(end_offset: int, acquired: tuple[int, int, int]) -> None:
     queue = Queue(snapshot=Snapshot(50, (StateRange(51, 80, RecordState.ARCHIVED, 0),)))
     assert not queue.machine.truncate(81)
     assert queue.machine.truncate(end_offset)
-    assert queue.take(max_records=1)[-1] == lent
+    assert queue.take(max_records=1)[-1] == acquired
 
 
 def test_changed_settings_apply_to_records_that_wait() -> None:
     ranges = (StateRange(0, 0, RecordState.AVAILABLE, 3), StateRange(1, 1, RecordState.AVAILABLE, 2))
     queue = Queue(snapshot=Snapshot(0, ranges), has_dead_letters=True)
-    queue.machine.configure(LendingRules(delivery_count_limit=3, has_dead_letters=True))
+    queue.machine.configure(DeliveryRules(delivery_count_limit=3, has_dead_letters=True))
     assert queue.store().ranges == ((0, 0, RecordState.ARCHIVING, 3), ranges[1])
-    queue.machine.configure(LendingRules(delivery_count_limit=3))
+    queue.machine.configure(DeliveryRules(delivery_count_limit=3))
     assert queue.store() == Snapshot(1, ranges[1:])
 
 

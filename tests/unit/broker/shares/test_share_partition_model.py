@@ -8,8 +8,8 @@ from random import Random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType
-from klamm.broker.shares.share_partition import Demand, LendingRules, LogSlice, SharePartition
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType
+from klamm.broker.shares.share_partition import DeliveryRules, Demand, LogSlice, SharePartition
 from klamm.broker.shares.stored_state import RecordState, Snapshot
 from klamm.proto.errors import ErrorCode
 
@@ -28,12 +28,12 @@ class Record:
 
 
 class Comparison:
-    """Each step acts on both. The machine chooses what it lends, and the model says whether it may."""
+    """Each step acts on both. The machine chooses what it delivers, and the model says whether it may."""
 
     def __init__(self, random: Random) -> None:
         self.random = random
         pause_ms, has_dead_letters = random.choice((0, 3)), random.random() < 0.5
-        self.rules = LendingRules(random.randint(2, 4), 20, random.choice((5, 50)), pause_ms, 7, has_dead_letters)
+        self.rules = DeliveryRules(random.randint(2, 4), 20, random.choice((5, 50)), pause_ms, 7, has_dead_letters)
         cuts = sorted({0, END, *random.sample(range(END), 12)})
         self.batches = [(first, end - 1) for first, end in pairwise(cuts) if random.random() < 0.8]
         self.records = {offset: Record() for first, last in self.batches for offset in range(first, last + 1)}
@@ -55,13 +55,13 @@ class Comparison:
             return
         read = [batch for batch in self.batches if batch[1] >= offset][: random.randint(1, 4)]
         ranges = self.machine.acquire(demand, LogSlice(offset, read[-1][1] + 1 if read else END, read), self.now_ms)
-        lent = [(offset, count) for first, last, count in ranges for offset in range(first, last + 1)]
-        assert not demand.is_strict or len(lent) <= demand.max_records
-        for offset, count in lent:
+        acquired = [(offset, count) for first, last, count in ranges for offset in range(first, last + 1)]
+        assert not demand.is_strict or len(acquired) <= demand.max_records
+        for offset, count in acquired:
             record = self.records[offset]
             assert (record.state, record.count + 1, record.is_stored) == (AVAILABLE, count, True)
             assert record.due_ms <= self.now_ms
-            assert count < self.rules.delivery_count_limit or len(lent) == 1
+            assert count < self.rules.delivery_count_limit or len(acquired) == 1
             self.records[offset] = Record(ACQUIRED, count, demand.member_id, self.now_ms + self.rules.lock_duration_ms)
 
     def acknowledge(self, kind: AcknowledgeType | None = None) -> None:
@@ -126,7 +126,7 @@ class Comparison:
                 self.records[offset] = Record(FINAL)
 
     def write_dead_letters(self) -> None:
-        listed = {at: it.delivery_count for it in self.machine.given_up() for at in range(it[0], it[1] + 1)}
+        listed = {at: it.delivery_count for it in self.machine.dead_letter_ranges() for at in range(it[0], it[1] + 1)}
         assert listed == {at: it.count for at, it in self.records.items() if it.state is ARCHIVING and it.is_stored}
         for offset in listed:
             self.machine.archived(offset, offset)

@@ -23,16 +23,16 @@ class World:
         self.core = ShareCore(concurrency=concurrency, max_prefetch=max_prefetch, job_timeout_ms=timeout_ms)
         self.now_ms = 0
         self.session = self.core.open(0)
-        self.lent = self.messages = 0
+        self.delivered = self.messages = 0
 
     def ask(self, holder: str = "main") -> Taker:
         taker = Taker(holder, lambda: None)
         self.core.take(taker, self.now_ms)
         return taker
 
-    def lend(self, count: int, session: Session | None = None) -> None:
-        jobs = [pb.Job(id=self.lent + 1 + each, lock_duration_ms=LOCK_MS) for each in range(count)]
-        self.lent += count
+    def deliver(self, count: int, session: Session | None = None) -> None:
+        jobs = [pb.Job(id=self.delivered + 1 + each, lock_duration_ms=LOCK_MS) for each in range(count)]
+        self.delivered += count
         self.core.receive(session or self.session, pb.TakeJobsResponse(jobs=jobs), self.now_ms)
 
     def respond(self, job_id: int, outcome: pb.Outcome.ValueType, error: ErrorCode = ErrorCode.NONE) -> None:
@@ -50,9 +50,9 @@ class World:
         return sum(request.take for request in requests), acknowledgements
 
     def begin(self, holder: str = "main") -> Delivery:
-        """Takes a job from a broker that lends all that it is asked for."""
+        """Takes a job from a broker that delivers all that it is asked for."""
         taker = self.ask(holder)
-        self.lend(self.sent()[0])
+        self.deliver(self.sent()[0])
         delivery = taker.taken or self.core.take(taker, self.now_ms)
         assert delivery is not None
         return delivery
@@ -63,10 +63,10 @@ class World:
 
     def work(self, jobs: int, each_ms: int) -> int:
         """Returns the most jobs that it has had in stock."""
-        most, before = 0, self.lent
+        most, before = 0, self.delivered
         for done in range(jobs):
             delivery = self.begin()
-            most = max(most, self.lent - before - done - 1)
+            most = max(most, self.delivered - before - done - 1)
             self.settle(delivery, after_ms=each_ms)
         return most
 
@@ -77,7 +77,7 @@ def test_it_asks_for_one_job_for_each_caller_that_waits_and_wakes_them_in_order(
     first, second = world.ask("a"), world.ask("b")
     assert world.sent() == (2, [])
     assert world.sent(5000) == (0, [])
-    world.lend(1)
+    world.deliver(1)
     assert (world.core.to_wake(), world.core.to_wake()) == ([first], [])
     world.core.give_up(first)
     assert world.core.to_wake() == [second]
@@ -100,7 +100,7 @@ def test_a_slow_broker_does_not_count_as_slow_work() -> None:
     waiting = world.ask()
     assert world.sent() == (2, [(1, ACCEPT)])
     world.now_ms += 200
-    world.lend(2)
+    world.deliver(2)
     delivery = world.core.take(waiting, world.now_ms)
     assert delivery is not None
     world.settle(delivery, after_ms=10)
@@ -114,14 +114,14 @@ def test_jobs_in_stock_are_returned_when_the_work_turns_slow() -> None:
     slow = world.begin()
     take, acknowledgements = world.sent(UNCLAIMED_MS)
     returned = [job_id for job_id, outcome in acknowledgements if outcome == RETURN]
-    assert take == 0 and returned and returned == list(range(slow.job.id + 1, world.lent + 1))
+    assert take == 0 and returned and returned == list(range(slow.job.id + 1, world.delivered + 1))
 
 
 def test_an_outcome_waits_for_others_only_briefly_and_not_if_somebody_waits_for_it() -> None:
     for hurries in (False, True):
         world = World(max_prefetch=0)
         delivery = world.begin()
-        world.lend(1)
+        world.deliver(1)
         world.settle(delivery)
         assert world.sent(LINGER_MS - 1) == (0, [])
         if hurries:
@@ -136,7 +136,7 @@ def test_concurrency_bounds_the_jobs_in_work() -> None:
     world = World(concurrency=3)
     deliveries = [world.begin() for _ in range(3)]
     waiting = world.ask()
-    assert (world.lent, waiting.taken, world.sent()) == (3, None, (0, []))
+    assert (world.delivered, waiting.taken, world.sent()) == (3, None, (0, []))
     world.settle(deliveries[1], REJECT, after_ms=500)
     assert world.sent() == (1, [(2, REJECT)])
 
@@ -154,7 +154,7 @@ def test_a_job_for_a_caller_that_has_gone_is_returned() -> None:
     taker = world.ask()
     world.sent()
     world.core.give_up(taker)
-    world.lend(1)
+    world.deliver(1)
     assert world.sent(UNCLAIMED_MS) == (0, [(1, RETURN)])
     world.respond(1, RETURN, ErrorCode.INVALID_RECORD_STATE)
     assert world.core.changes.lost == []
@@ -164,10 +164,10 @@ def test_a_caller_that_never_waits_finds_a_job_and_does_not_keep_it_from_others(
     world = World()
     world.core.give_up(world.ask(), will_ask_again=True)
     assert world.sent() == (1, [])
-    world.lend(1)
+    world.deliver(1)
     assert world.sent(CLAIMED_MS - 1) == (0, [])
     assert world.sent(1) == (1, [(1, RETURN)])
-    world.lend(1)
+    world.deliver(1)
     assert world.ask().taken is not None
 
 
@@ -201,7 +201,7 @@ def test_work_that_takes_too_long_loses_its_job_but_keeps_its_place() -> None:
 def test_the_end_of_a_stream_is_reported_for_each_job_that_was_begun() -> None:
     world, error = World(), NetworkError("gone")
     accepted, in_work = world.begin("a"), world.begin("b")
-    world.lend(1)
+    world.deliver(1)
     world.settle(accepted)
     world.core.end(world.session, error)
     assert set(world.core.changes.lost) == {accepted, in_work} and accepted.error is error
@@ -214,9 +214,9 @@ def test_the_end_of_a_stream_is_reported_for_each_job_that_was_begun() -> None:
 def test_a_replaced_stream_lasts_until_its_work_is_done() -> None:
     world = World(max_prefetch=0)
     delivery, old = world.begin(), world.session
-    world.lend(1)
+    world.deliver(1)
     world.core.open(world.now_ms)
-    world.lend(1, old)
+    world.deliver(1, old)
     assert world.sent() == (0, [(2, RETURN), (3, RETURN)])
     assert world.sent(LOCK_MS // 3) == (0, [(1, RENEW)])
     world.settle(delivery)

@@ -383,7 +383,7 @@ def test_a_replaced_coordinator_confirms_no_state_epoch() -> None:
 
 
 def test_a_replaced_coordinator_confirms_no_repeated_write() -> None:
-    """The leader would take that as leave to lend, while its successor confirms accepts."""
+    """The leader would take that as permission to deliver records, while its successor confirms accepts."""
 
     async def scenario(world: World) -> None:
         assert await world.join() is NONE

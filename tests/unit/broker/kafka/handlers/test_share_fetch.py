@@ -13,10 +13,10 @@ from uuid import UUID
 from harness import access_rights
 from harness.kafka_client import KafkaClient, part
 from harness.kafka_listener import Serving, serving, soon
-from harness.lending import GROUP, Lending, with_lending
+from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from kio.schema.errors import ErrorCode
 from klamm.broker.security.authorizer import Authorization
-from klamm.broker.shares.lending import FetchLimits
+from klamm.broker.shares.delivery import FetchLimits
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.cluster.security.acls import Operation, ResourceType
 from klamm.proto.identifiers import TopicIdPartition
@@ -64,18 +64,18 @@ class Member:
 
 
 @asynccontextmanager
-async def listening(it: Lending) -> AsyncIterator[Serving]:
-    async with serving(replace(it.broker.context, lender=it.lender)) as served:
+async def listening(it: ShareLeader) -> AsyncIterator[Serving]:
+    async with serving(replace(it.broker.context, share_manager=it.share_manager)) as served:
         yield served
 
 
 @asynccontextmanager
-async def member_of(it: Lending, served: Serving, member_id: str = "a", version: int = 2) -> AsyncIterator[Member]:
+async def member_of(it: ShareLeader, served: Serving, member_id: str = "a", version: int = 2) -> AsyncIterator[Member]:
     async with served.client() as client:
         yield Member(client, it.partition(), member_id, version)
 
 
-def lent(response: Any) -> list[tuple[int, int, int]]:
+def acquired(response: Any) -> list[tuple[int, int, int]]:
     acquired = (each for partition in partitions_of(response) for each in partition.acquired_records)
     return [(each.first_offset, each.last_offset, each.delivery_count) for each in acquired]
 
@@ -85,29 +85,29 @@ def errors(response: Any) -> list[ErrorCode]:
     return [partition.error_code for partition in partitions_of(response)]
 
 
-async def until_waiting(it: Lending) -> None:
-    await soon(lambda: any(led.waiting for led in it.lender.partitions))
+async def until_waiting(it: ShareLeader) -> None:
+    await soon(lambda: any(led.waiting for led in it.share_manager.partitions))
 
 
-@with_lending()
-async def test_every_version_lends_and_takes_acknowledgements_of_mixed_types(it: Lending) -> None:
+@with_share_leader()
+async def test_every_version_delivers_and_takes_acknowledgements_of_mixed_types(it: ShareLeader) -> None:
     async with listening(it) as served:
         for version, base in ((1, 0), (2, 5)):
             async with member_of(it, served, version=version) as member:
                 await it.fill(5)
                 response = await member.fetch()
-                assert (lent(response), response.acquisition_lock_timeout.seconds) == ([(base, base + 4, 1)], 30)
+                assert (acquired(response), response.acquisition_lock_timeout.seconds) == ([(base, base + 4, 1)], 30)
                 response = await member.fetch((base, base + 3, (1, 0, 2, 3)), (base + 4, base + 4, (1,)))
-                assert lent(response) == [(base + 2, base + 2, 2)]
+                assert acquired(response) == [(base + 2, base + 2, 2)]
                 assert [each.acknowledge_error_code for each in partitions_of(response)] == [0]
                 response = await member.acknowledge((base + 2, base + 2, (1,)), share_session_epoch=-1)
                 assert errors(response) == [ErrorCode.none]
                 assert it.store.snapshots[it.partition()] == Snapshot(base + 5)
-                assert not it.lender.borrowers
+                assert not it.share_manager.members
 
 
-@with_lending(sessions_max=1)
-async def test_the_rules_of_sessions(it: Lending) -> None:
+@with_share_leader(sessions_max=1)
+async def test_the_rules_of_sessions(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member, member_of(it, served, "b") as other:
 
         async def error(epoch: int, *batches: Batch, by: Member = member, **fields: Any) -> str:
@@ -132,8 +132,8 @@ async def test_the_rules_of_sessions(it: Lending) -> None:
         ]
 
 
-@with_lending()
-async def test_wrong_acknowledgements_change_nothing(it: Lending) -> None:
+@with_share_leader()
+async def test_wrong_acknowledgements_change_nothing(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member, member_of(it, served, "b") as other:
         await it.fill(3)
         await member.fetch()
@@ -153,28 +153,28 @@ async def test_wrong_acknowledgements_change_nothing(it: Lending) -> None:
         assert "write" not in it.store.calls
 
 
-@with_lending()
-async def test_a_fetch_of_no_bytes_gets_no_records(it: Lending) -> None:
+@with_share_leader()
+async def test_a_fetch_of_no_bytes_gets_no_records(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(2)
-        assert lent(await member.fetch(max_records=1, share_acquire_mode=1, max_bytes=1)) == [(0, 0, 1)]
-        assert lent(await member.fetch(max_bytes=0, max_wait=timedelta(milliseconds=1))) == []
-        assert lent(await member.fetch()) == [(1, 1, 1)]
+        assert acquired(await member.fetch(max_records=1, share_acquire_mode=1, max_bytes=1)) == [(0, 0, 1)]
+        assert acquired(await member.fetch(max_bytes=0, max_wait=timedelta(milliseconds=1))) == []
+        assert acquired(await member.fetch()) == [(1, 1, 1)]
 
 
-@with_lending()
-async def test_a_request_that_renews_fetches_nothing(it: Lending) -> None:
+@with_share_leader()
+async def test_a_request_that_renews_fetches_nothing(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(2)
-        assert lent(await member.fetch(max_records=1, share_acquire_mode=1)) == [(0, 0, 1)]
+        assert acquired(await member.fetch(max_records=1, share_acquire_mode=1)) == [(0, 0, 1)]
         nothing = {"max_wait": timedelta(0), "min_bytes": 0, "max_bytes": 0, "max_records": 0}
         response = await member.fetch((0, 0, (4,)), is_renew_ack=True, **nothing)
         assert [(each.acknowledge_error_code, each.acquired_records) for each in partitions_of(response)] == [(0, ())]
         assert (await member.fetch((0, 0, (4,)), is_renew_ack=True)).error_code is ErrorCode.invalid_request
 
 
-@with_lending()
-async def test_a_closed_connection_releases_at_once_even_while_its_fetch_waits(it: Lending) -> None:
+@with_share_leader()
+async def test_a_closed_connection_releases_at_once_even_while_its_fetch_waits(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served, "b") as other:
         await it.fill(1)
         async with member_of(it, served) as member:
@@ -182,26 +182,26 @@ async def test_a_closed_connection_releases_at_once_even_while_its_fetch_waits(i
             waiting = asyncio.create_task(member.fetch())
             await until_waiting(it)
             waiting.cancel()
-        assert lent(await other.fetch()) == [(0, 0, 2)]
+        assert acquired(await other.fetch()) == [(0, 0, 2)]
 
 
-@with_lending()
-async def test_records_come_back_together_after_an_orderly_close_and_singly_after_a_crash(it: Lending) -> None:
+@with_share_leader()
+async def test_records_come_back_together_after_an_orderly_close_and_singly_after_a_crash(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served, "b") as other:
-        assert lent(await other.fetch(max_wait=timedelta(0))) == []
+        assert acquired(await other.fetch(max_wait=timedelta(0))) == []
         await it.fill(3)
         async with member_of(it, served) as member:
             await member.fetch()
             await member.acknowledge(share_session_epoch=-1)
-        assert lent(await other.fetch()) == [(0, 2, 2)]
+        assert acquired(await other.fetch()) == [(0, 2, 2)]
         await it.fill(3)
         async with member_of(it, served, "c") as member:
             await member.fetch()
-        assert lent(await other.fetch((0, 2, (1,)))) == [(3, 3, 2)]
+        assert acquired(await other.fetch((0, 2, (1,)))) == [(3, 3, 2)]
 
 
-@with_lending()
-async def test_a_session_outlives_a_connection_that_it_has_left(it: Lending) -> None:
+@with_share_leader()
+async def test_a_session_outlives_a_connection_that_it_has_left(it: ShareLeader) -> None:
     async with listening(it) as served, served.client() as later:
         await it.fill(1)
         async with member_of(it, served) as member:
@@ -212,30 +212,30 @@ async def test_a_session_outlives_a_connection_that_it_has_left(it: Lending) -> 
         assert errors(await member.acknowledge((0, 0, (1,)))) == [ErrorCode.none]
 
 
-@with_lending()
-async def test_the_session_of_a_silent_member_ends(it: Lending) -> None:
+@with_share_leader()
+async def test_the_session_of_a_silent_member_ends(it: ShareLeader) -> None:
     it.configure(share_record_lock_duration_ms=10, share_session_timeout_ms=10)
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(1)
         await member.fetch()
-        await soon(lambda: not it.lender.borrowers and not it.lender.partitions)
+        await soon(lambda: not it.share_manager.members and not it.share_manager.partitions)
         assert (await member.fetch()).error_code is ErrorCode.share_session_not_found
         assert it.store.snapshots[it.partition()] == Snapshot(0, (StateRange(0, 0, RecordState.AVAILABLE, 1),))
 
 
-@with_lending()
-async def test_an_empty_request_keeps_the_session_alive(it: Lending) -> None:
+@with_share_leader()
+async def test_an_empty_request_keeps_the_session_alive(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await member.fetch(max_wait=timedelta(0))
         it.skip(it.settings.share_record_lock_duration_ms + it.settings.share_session_timeout_ms)
         assert errors(await member.acknowledge()) == [ErrorCode.none]
-        (borrower,) = it.lender.borrowers
-        borrower._close_if_idle()  # as its timer would now
-        assert not borrower.is_closed
+        (at_leader,) = it.share_manager.members
+        at_leader._close_if_idle()  # as its timer would now
+        assert not at_leader.is_closed
 
 
-@with_lending()
-async def test_a_member_keeps_its_records_of_a_forgotten_partition_and_gets_no_more(it: Lending) -> None:
+@with_share_leader()
+async def test_a_member_keeps_its_records_of_a_forgotten_partition_and_gets_no_more(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(1)
         await member.fetch()
@@ -245,8 +245,8 @@ async def test_a_member_keeps_its_records_of_a_forgotten_partition_and_gets_no_m
         assert errors(await member.acknowledge((0, 0, (1,)))) == [ErrorCode.none]
 
 
-@with_lending(racks=("", ""))
-async def test_errors_of_partitions_name_the_leader(it: Lending) -> None:
+@with_share_leader(racks=("", ""))
+async def test_errors_of_partitions_name_the_leader(it: ShareLeader) -> None:
     await it.broker.create_topic("elsewhere", [2, 1])
     async with listening(it) as served, member_of(it, served) as member:
         member.partition = it.partition(0, "elsewhere")
@@ -260,8 +260,8 @@ async def test_errors_of_partitions_name_the_leader(it: Lending) -> None:
         assert errors(await member.fetch(share_session_epoch=0)) == [ErrorCode.unknown_topic_id]
 
 
-@with_lending(authorization=Authorization(enabled=True))
-async def test_rights_are_checked_at_each_request_and_after_a_wait(it: Lending) -> None:
+@with_share_leader(authorization=Authorization(enabled=True))
+async def test_rights_are_checked_at_each_request_and_after_a_wait(it: ShareLeader) -> None:
     group = access_rights.entry(Operation.READ, ResourceType.GROUP, GROUP)
     topic = access_rights.entry(Operation.READ, ResourceType.TOPIC, "t")
     refused = [ErrorCode.topic_authorization_failed]
@@ -274,32 +274,32 @@ async def test_rights_are_checked_at_each_request_and_after_a_wait(it: Lending) 
         await until_waiting(it)
         await access_rights.remove(it.broker, topic)
         await it.fill(1)
-        assert (errors(await waiting), lent(await waiting), partitions_of(await waiting)[0].records) == (
+        assert (errors(await waiting), acquired(await waiting), partitions_of(await waiting)[0].records) == (
             refused,
             [],
             b"",
         )
         assert errors(await member.acknowledge((0, 0, (1,)))) == refused
         await access_rights.add(it.broker, topic)
-        assert lent(await member.fetch()) == [(0, 0, 1)]
+        assert acquired(await member.fetch()) == [(0, 0, 1)]
         await access_rights.remove(it.broker, group)
         assert (await member.acknowledge((0, 0, (1,)))).error_code is ErrorCode.group_authorization_failed
 
 
-@with_lending()
-async def test_a_member_over_its_quota_is_told_and_others_of_its_user_are_lent_nothing(it: Lending) -> None:
+@with_share_leader()
+async def test_a_member_over_its_quota_is_told_and_others_of_its_user_get_nothing(it: ShareLeader) -> None:
     await limit(it.broker, EVERYBODY, consumer_byte_rate=100.0)
     async with listening(it) as served, member_of(it, served) as member, member_of(it, served, "b") as other:
         for _ in range(2):
             await it.fill(1, size=10_000)
         for each, expected in ((member, [(0, 0, 1)]), (other, [])):
             response = await each.fetch()
-            assert (lent(response), response.throttle_time > timedelta(0)) == (expected, True)
+            assert (acquired(response), response.throttle_time > timedelta(0)) == (expected, True)
         assert (await it.member("c").acquire_from([it.partition()], ONE))[0].ranges == ((1, 1, 1),)
 
 
-@with_lending()
-async def test_a_new_session_does_not_end_that_of_another_client(it: Lending) -> None:
+@with_share_leader()
+async def test_a_new_session_does_not_end_that_of_another_client(it: ShareLeader) -> None:
     await it.fill(1)
     owner = it.member("a")  # as for a stream of jobs
     assert (await owner.acquire(ONE))[0].ranges == ((0, 0, 1),)

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
+from .delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
+from .fetch_builder import ShareFetchBuilder
 from .led_partition import LedPartition
-from .lending import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
-from .loan import Loan
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from .state_writer import StateWriter
 
 
-class LenderOfMembers(Protocol):
-    """What members use of `LocalLender`."""
+class ManagerOfMembers(Protocol):
+    """What members use of `SharePartitionManager`."""
 
     clock: Clock
     settings: Callable[[str], GroupSettings]
@@ -33,7 +33,7 @@ class LenderOfMembers(Protocol):
 
     def count_response(self, size_bytes: int) -> None: ...
 
-    def closed(self, borrower: LocalBorrower) -> None: ...
+    def closed(self, member: ShareMember) -> None: ...
 
 
 class Wait(NamedTuple):
@@ -44,17 +44,20 @@ class Wait(NamedTuple):
     timer: asyncio.TimerHandle
 
 
-class LocalBorrower:
-    """Implements `Borrower`. Only one `acquire` waits at a time: a new one ends the previous wait."""
+class ShareMember:
+    """One member of a share group at one leader.
 
-    def __init__(self, lender: LenderOfMembers, group_id: str, member_id: str) -> None:
-        self._lender = lender
+    It may acknowledge while it waits for records. Only one `acquire` waits at a time: a new one ends the previous wait.
+    """
+
+    def __init__(self, manager: ManagerOfMembers, group_id: str, member_id: str) -> None:
+        self._manager = manager
         self._wanted: dict[TopicIdPartition, None] = {}
         self._attached: dict[TopicIdPartition, LedPartition] = {}  # also those in which it only holds records
         self._first = 0  # the place among its partitions at which the next response begins
         self._reported: dict[TopicIdPartition, ErrorCode] = {}  # the errors in its last response
         self._wait: Wait | None = None
-        self._active_ms = lender.clock.monotonic_ms()
+        self._active_ms = manager.clock.monotonic_ms()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._on_close: Callable[[], None] | None = None
         self.group_id: Final = group_id
@@ -66,10 +69,10 @@ class LocalBorrower:
 
     @property
     def lock_duration_ms(self) -> int:
-        return self._lender.settings(self.group_id).share_record_lock_duration_ms
+        return self._manager.settings(self.group_id).share_record_lock_duration_ms
 
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
-        """See `Borrower`."""
+        """Changes the partitions to fetch from. The member's records in a removed partition are released."""
         if self.is_closed:
             return
         self._wanted.update(dict.fromkeys(added))
@@ -90,11 +93,15 @@ class LocalBorrower:
         return await self.acquire(limits)
 
     async def acquire(self, limits: FetchLimits) -> list[Acquisition]:
-        """See `Borrower`. An error that the last response had does not end the wait, or its client would spin."""
+        """Returns the partitions that have records or an error, or an empty list if the wait ends first.
+
+        If the call is cancelled, no record stays acquired. An error that the previous response already had does not
+        end the wait, because the client would spin.
+        """
         self.end_wait()
         if self.is_closed:
             return []
-        if self._lender.settings(self.group_id).share_acquire_mode == "record_limit":
+        if self._manager.settings(self.group_id).share_acquire_mode == "record_limit":
             limits = limits._replace(is_strict=True)
         for led in tuple(self._attached.values()):
             led.serve_earlier()
@@ -140,7 +147,7 @@ class LocalBorrower:
 
     def _finish(self, wait: Wait, got: list[Acquisition]) -> None:
         self._wait = None
-        self._active_ms = self._lender.clock.monotonic_ms()
+        self._active_ms = self._manager.clock.monotonic_ms()
         wait.timer.cancel()
         for led in self._attached.values():
             led.waiting.pop(self, None)
@@ -148,18 +155,18 @@ class LocalBorrower:
             wait.future.set_result(got)
 
     def _take(self, limits: FetchLimits, is_last_try: bool) -> list[Acquisition] | None:
-        """Lends what there is. None if the member should wait."""
+        """Acquires the available records. Returns None if the member should wait."""
         found = {name: self._led(name) for name in self._wanted}
         errors = {name: error for name, it in found.items() if (error := _error_of(it))}
         usable = [it for it in found.values() if isinstance(it, LedPartition)]
         cores = (led.state.core for led in self._attached.values())
         self.held_suspect = any(core is not None and core.holds_suspect(self.member_id) for core in cores)
-        self._active_ms = now_ms = self._lender.clock.monotonic_ms()
-        loan = Loan(self.member_id, limits, self.held_suspect, now_ms)
+        self._active_ms = now_ms = self._manager.clock.monotonic_ms()
+        builder = ShareFetchBuilder(self.member_id, limits, self.held_suspect, now_ms)
         got: list[Acquisition] = []
-        if is_last_try or limits.min_bytes <= 1 or loan.finds(usable, limits.min_bytes):
-            got = self._fill(loan, usable)
-            self._lender.count_response(loan.size_bytes)
+        if is_last_try or limits.min_bytes <= 1 or builder.finds(usable, limits.min_bytes):
+            got = self._fill(builder, usable)
+            self._manager.count_response(builder.size_bytes)
         errors |= {each.partition: each.error for each in got if each.error}
         got = [each for each in got if not each.error]
         if not (got or is_last_try or errors.items() - self._reported.items()):
@@ -167,17 +174,17 @@ class LocalBorrower:
         self._reported = errors
         return got + [Acquisition(name, error) for name, error in errors.items()]
 
-    def _fill(self, loan: Loan, partitions: Sequence[LedPartition]) -> list[Acquisition]:
+    def _fill(self, builder: ShareFetchBuilder, partitions: Sequence[LedPartition]) -> list[Acquisition]:
         """Takes from the partitions round-robin: the next response starts after the first partition of this one."""
         got = []
         first, count = self._first, len(partitions)
         for place in range(first, first + count):
-            was_empty = not loan.size_bytes
-            if (acquisition := loan.take_from(partitions[place % count])) is not None:
+            was_empty = not builder.size_bytes
+            if (acquisition := builder.take_from(partitions[place % count])) is not None:
                 got.append(acquisition)
                 if was_empty and acquisition.ranges:
                     self._first = (place + 1) % count
-            if loan.is_full:
+            if builder.is_full:
                 break
         return got
 
@@ -186,18 +193,18 @@ class LocalBorrower:
         if led is not None and led.refresh():
             return led
         self._attached.pop(name, None)
-        found = self._lender.led_partition(self.group_id, name)
+        found = self._manager.led_partition(self.group_id, name)
         if isinstance(found, LedPartition):
             self._attached[name] = found
             found.attach(self)
         return found
 
     def give_back(self, acquisitions: Iterable[Acquisition]) -> None:
-        """Takes back records that were lent but never sent. Their delivery does not count."""
+        """Takes back records that were acquired but never sent. Their delivery does not count."""
         for name, _, _, ranges in acquisitions:
             led = self._attached.get(name)
             if led is not None and led.state.core is not None:
-                now_ms = self._lender.clock.monotonic_ms()
+                now_ms = self._manager.clock.monotonic_ms()
                 for first_offset, last_offset, _ in ranges:
                     returned = Acknowledgement(first_offset, last_offset, AcknowledgeType.RETURN)
                     led.state.core.acknowledge(self.member_id, [returned], now_ms)
@@ -206,11 +213,14 @@ class LocalBorrower:
     async def acknowledge(
         self, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
     ) -> dict[TopicIdPartition, ErrorCode]:
-        """See `Borrower`. After REQUEST_TIMED_OUT they have been applied, and may still be stored."""
-        self._active_ms = self._lender.clock.monotonic_ms()
+        """Applies each partition's acknowledgements atomically, and returns NONE for it once the result is stored.
+
+        After REQUEST_TIMED_OUT they have been applied, and may still be stored later.
+        """
+        self._active_ms = self._manager.clock.monotonic_ms()
         outcomes = {name: self._acknowledge(name, each) for name, each in acknowledgements.items()}
-        if all(len(led.borrowers) == 1 for led in self._attached.values()):  # no other member could share the write
-            self._lender.writer.begin(self.group_id)
+        if all(len(led.members) == 1 for led in self._attached.values()):  # no other member could share the write
+            self._manager.writer.begin(self.group_id)
         return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
 
     def _acknowledge(
@@ -219,7 +229,7 @@ class LocalBorrower:
         led = self._attached.get(name)
         if led is not None and led.refresh():
             return led.acknowledge(self.member_id, acknowledgements)
-        found = self._lender.leading(name)
+        found = self._manager.leading(name)
         return found if isinstance(found, ErrorCode) else ErrorCode.INVALID_RECORD_STATE
 
     def close_when_idle(self, on_close: Callable[[], None]) -> None:
@@ -228,10 +238,10 @@ class LocalBorrower:
         self._close_if_idle()
 
     def _close_if_idle(self) -> None:
-        settings = self._lender.settings(self.group_id)
+        settings = self._manager.settings(self.group_id)
         left_ms = settings.share_record_lock_duration_ms + settings.share_session_timeout_ms
         if self._wait is None:
-            left_ms -= self._lender.clock.monotonic_ms() - self._active_ms
+            left_ms -= self._manager.clock.monotonic_ms() - self._active_ms
         if left_ms > 0:
             self._idle_timer = asyncio.get_running_loop().call_later(left_ms / 1000, self._close_if_idle)
         else:
@@ -242,17 +252,17 @@ class LocalBorrower:
         self.end_wait()
         for led in self._attached.values():
             if led.state.core is not None:
-                led.state.core.release(self.member_id, self._lender.clock.monotonic_ms(), is_orderly=True)
+                led.state.core.release(self.member_id, self._manager.clock.monotonic_ms(), is_orderly=True)
         self.close()
 
     def close(self) -> None:
-        """See `Borrower`."""
+        """Releases all records of the member at once."""
         if self.is_closed:
             return
         self.end_wait()
         self.change_partitions((), [*self._wanted, *self._attached])
         self.is_closed = True
-        self._lender.closed(self)
+        self._manager.closed(self)
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         on_close, self._on_close = self._on_close, None

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.records.batch import Buffer
-from .lending import AcquiredRange, Acquisition, FetchLimits
+from .delivery import AcquiredRange, Acquisition, FetchLimits
 from .share_partition import Demand
 
 if TYPE_CHECKING:
@@ -17,8 +17,8 @@ EMPTY_READS_MAX: Final = 8
 """After this many reads of nothing but markers and aborted batches, the event loop does other work first."""
 
 
-class Loan:
-    """Nothing is awaited while it is in use."""
+class ShareFetchBuilder:
+    """Builds one response. The caller must not await anything while it uses the builder."""
 
     def __init__(self, member_id: str, limits: FetchLimits, holds_suspect: bool, now_ms: int) -> None:
         self._demand = Demand(member_id, limits.max_records, limits.is_strict, False, holds_suspect)
@@ -28,10 +28,10 @@ class Loan:
 
     @property
     def is_full(self) -> bool:
-        return self._demand.max_records < 1 or (self._demand.has_company and self._left_bytes <= 0)
+        return self._demand.max_records < 1 or (self._demand.response_has_records and self._left_bytes <= 0)
 
     def finds(self, partitions: Sequence[LedPartition], min_bytes: int) -> bool:
-        """True if these partitions have this many bytes for the member. Lends nothing."""
+        """True if these partitions have this many bytes for the member. Acquires nothing."""
         for led in partitions:
             if (offset := led.next_offset(self._demand, self._now_ms)) is not None:
                 min_bytes -= led.reader.ready_bytes(offset, min_bytes)
@@ -40,7 +40,9 @@ class Loan:
         return False
 
     def take_from(self, led: LedPartition) -> Acquisition | None:
-        """Lends what the partition has. An error is left for the next request if there are records before it."""
+        """Acquires the available records of the partition. An error is left for the next request if there are records
+        before it.
+        """
         ranges: list[AcquiredRange] = []
         batches: list[Buffer] = []
         error, reads_left = ErrorCode.NONE, EMPTY_READS_MAX
@@ -48,15 +50,17 @@ class Loan:
             demand, core = self._demand, led.state.core
             assert core is not None
             count = min(demand.max_records, core.rules.max_record_locks)
-            read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not demand.has_company)
+            read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not demand.response_has_records)
             if read is None or isinstance(read, ErrorCode):
                 error = read or error
-                if read is None and demand.has_company:
+                if read is None and demand.response_has_records:
                     self._left_bytes = 0  # or each further partition would read a batch that does not fit
                 break
-            if lent := core.acquire(demand, read.offsets, self._now_ms):
-                _extend(ranges, lent)
-                batches += self._count(lent, led.reader.batches_for(read, lent), core.is_lent_alone(lent[0]))
+            if acquired := core.acquire(demand, read.offsets, self._now_ms):
+                _extend(ranges, acquired)
+                batches += self._count(
+                    acquired, led.reader.batches_for(read, acquired), core.is_delivered_alone(acquired[0])
+                )
             else:
                 reads_left -= 1
             led.changed()
@@ -64,18 +68,18 @@ class Loan:
             return Acquisition(led.name, ErrorCode.NONE, b"".join(batches), tuple(ranges))
         return Acquisition(led.name, error) if error else None
 
-    def _count(self, lent: Sequence[AcquiredRange], batches: list[Buffer], is_alone: bool) -> list[Buffer]:
+    def _count(self, acquired: Sequence[AcquiredRange], batches: list[Buffer], is_alone: bool) -> list[Buffer]:
         size_bytes = sum(map(len, batches))
         self.size_bytes += size_bytes
         self._left_bytes -= size_bytes
         demand = self._demand
-        left = 0 if is_alone else demand.max_records - sum(last - first + 1 for first, last, _ in lent)
+        left = 0 if is_alone else demand.max_records - sum(last - first + 1 for first, last, _ in acquired)
         self._demand = Demand(demand.member_id, left, demand.is_strict, True, demand.holds_suspect)
         return batches
 
 
-def _extend(ranges: list[AcquiredRange], lent: Sequence[AcquiredRange]) -> None:
-    first, *others = lent
+def _extend(ranges: list[AcquiredRange], acquired: Sequence[AcquiredRange]) -> None:
+    first, *others = acquired
     if ranges and ranges[-1][1:] == (first.first_offset - 1, first.delivery_count):
         first = first._replace(first_offset=ranges.pop().first_offset)
     ranges += (first, *others)

@@ -1,4 +1,4 @@
-"""A lender over one broker's real replicas, with its stored state in memory in place of a coordinator."""
+"""A share partition manager over one broker's real replicas. Its state is stored in memory, not at a coordinator."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from harness.record_batches import record_batch
 from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
-from klamm.broker.shares.borrower import LocalBorrower
-from klamm.broker.shares.lender import LocalLender
+from klamm.broker.shares.partition_manager import SharePartitionManager
+from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
 from klamm.cluster.group_settings import GroupSettings
 from klamm.proto.command_pb2 import Command, CommandResponse
@@ -71,7 +71,7 @@ class _AnyTransaction:
         return [ErrorCode.NONE]
 
 
-class Lending:
+class ShareLeader:
     """The topic "t" has two partitions. Time passes as usual, and `skip` adds to it."""
 
     def __init__(self, broker: OneBroker, sessions_max: int) -> None:
@@ -82,7 +82,7 @@ class Lending:
         self._skipped_ms = 0
         self._producer_ids = itertools.count(1)
         self.forwarder = Forwarder(BrokerId(1), lambda: broker.cluster.image, broker.replica_manager, self._producer_id)
-        self.lender = LocalLender(
+        self.share_manager = SharePartitionManager(
             replicas=broker.replica_manager,
             store=self.store,
             forwarder=self.forwarder,
@@ -98,7 +98,7 @@ class Lending:
         return ProducerId(1_000 + next(self._producer_ids))
 
     async def _submit(self, command: Command, timeout_ms: int) -> CommandResponse:
-        """The lender only creates topics, and brings its metadata up to date."""
+        """The share partition manager only creates topics, and brings its metadata up to date."""
         if command.create_topics.validate_only:
             self.settings = replace(self.settings, **self.unseen_settings)
             return CommandResponse()
@@ -118,20 +118,20 @@ class Lending:
 
     def configure(self, **settings: Any) -> None:
         self.settings = replace(self.settings, **settings)
-        self.lender.metadata_applied(self.broker.cluster.image)
+        self.share_manager.metadata_applied(self.broker.cluster.image)
 
     async def replay(self) -> None:
         await self.broker.replay()
-        self.lender.metadata_applied(self.broker.cluster.image)
+        self.share_manager.metadata_applied(self.broker.cluster.image)
 
     def partition(self, number: int = 0, topic: str = "t") -> TopicIdPartition:
         return TopicIdPartition(self.broker.cluster.image.topics[topic].topic_id, number)
 
-    def member(self, member_id: str, *partitions: TopicIdPartition) -> LocalBorrower:
-        borrower = self.lender.open(GROUP, member_id)
-        assert isinstance(borrower, LocalBorrower)
-        borrower.change_partitions(partitions or [self.partition()], ())
-        return borrower
+    def member(self, member_id: str, *partitions: TopicIdPartition) -> ShareMember:
+        member = self.share_manager.open(GROUP, member_id)
+        assert isinstance(member, ShareMember)
+        member.change_partitions(partitions or [self.partition()], ())
+        return member
 
     async def fill(self, count: int, number: int = 0, topic: str = "t", size: int = 1, **batch: Any) -> None:
         """Appends one batch. Each value is the number of its record in the batch, with zeros in front."""
@@ -144,22 +144,22 @@ class Lending:
         assert not outcome.error, outcome.message
 
 
-LendingTest = Callable[[Lending], Awaitable[None]]
+ShareTest = Callable[[ShareLeader], Awaitable[None]]
 
 
-def with_lending(sessions_max: int = 10, **config: Any) -> Callable[[LendingTest], Callable[[Path], None]]:
-    """Makes a test of a coroutine function that takes a `Lending`. `config` is for `OneBroker`."""
+def with_share_leader(sessions_max: int = 10, **config: Any) -> Callable[[ShareTest], Callable[[Path], None]]:
+    """Makes a test of a coroutine function that takes a `ShareLeader`. `config` is for `OneBroker`."""
 
-    def decorate(test: LendingTest) -> Callable[[Path], None]:
+    def decorate(test: ShareTest) -> Callable[[Path], None]:
         async def main(folder: Path) -> None:
             broker = OneBroker(folder, verifier=_AnyTransaction(), **config)
-            lending = Lending(broker, sessions_max)
+            leader = ShareLeader(broker, sessions_max)
             try:
                 await broker.create_topic("t", [1], [1])
-                await asyncio.wait_for(test(lending), 20)
+                await asyncio.wait_for(test(leader), 20)
                 assert not broker.failures
             finally:
-                await lending.lender.shutdown()
+                await leader.share_manager.shutdown()
                 await broker.stop()
 
         def run(tmp_path: Path) -> None:

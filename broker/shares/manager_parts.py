@@ -1,4 +1,4 @@
-"""The interface through which the share partitions of a broker use their lender."""
+"""The interface through which the share partitions of a broker use their share partition manager."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ..peers.forwarder import Forwarder
     from ..replication.replica_manager import ReplicaManager
     from .cut_batches import CutBatches
-    from .lending import AcknowledgeType
+    from .delivery import AcknowledgeType
     from .state_writer import StateWriter
     from .stored_state import StateStore
 
@@ -34,8 +34,8 @@ class WritesDeadLetters(Protocol):
     def dead_letter_problem(self) -> str: ...
 
 
-class LenderParts(Protocol):
-    """`LocalLender` implements it."""
+class ManagerParts(Protocol):
+    """`SharePartitionManager` implements it."""
 
     replicas: ReplicaManager
     store: StateStore

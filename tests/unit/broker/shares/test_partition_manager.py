@@ -1,4 +1,4 @@
-"""The lender over real replicas: loading and storing, waiting members, and what is read from the log."""
+"""The share partition manager over real replicas: loading and storing, waiting members, and reads from the log."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from unittest.mock import patch
 
 import pytest
 from harness.kafka_listener import soon
-from harness.lending import GROUP, Lending, with_lending
+from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.monitoring.share_metrics import share_families
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
-from klamm.broker.shares.borrower import LocalBorrower
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits, Progress
 from klamm.broker.shares.leased_state import LEASE_MS, STORED_TIMEOUT_MS
-from klamm.broker.shares.lending import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits, Progress
+from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import Snapshot
 from klamm.cluster.process.eager_start import start_eagerly
 from klamm.proto.errors import ErrorCode
@@ -31,7 +31,7 @@ ACCEPT, RELEASE, RENEW = AcknowledgeType.ACCEPT, AcknowledgeType.RELEASE, Acknow
 Taking = asyncio.Task[list[Acquisition]]
 
 
-def take(member: LocalBorrower, count: int = 500, **limits: Any) -> Taking:
+def take(member: ShareMember, count: int = 500, **limits: Any) -> Taking:
     usual = FetchLimits(count, is_strict=False, max_bytes=1 << 20, min_bytes=1, max_wait_ms=LONG_MS)
     return asyncio.create_task(member.acquire(usual._replace(**limits)))
 
@@ -51,7 +51,7 @@ async def waits(*tasks: asyncio.Future[Any]) -> None:
     assert not any(task.done() for task in tasks)
 
 
-def say(it: Lending, member: LocalBorrower, first: int, last: int, kind: AcknowledgeType) -> asyncio.Task[ErrorCode]:
+def say(it: ShareLeader, member: ShareMember, first: int, last: int, kind: AcknowledgeType) -> asyncio.Task[ErrorCode]:
     async def acknowledge() -> ErrorCode:
         return (await member.acknowledge({it.partition(): [Acknowledgement(first, last, kind)]}))[it.partition()]
 
@@ -63,14 +63,14 @@ def sent(got: Acquisition) -> list[int]:
     return [record.offset for batch in each for record in read_batch(batch)]
 
 
-def replica(it: Lending, topic: str = "t") -> Partition:
+def replica(it: ShareLeader, topic: str = "t") -> Partition:
     found = it.broker.replica_manager.partitions.get(topic, 0)
     assert found is not None
     return found
 
 
-@with_lending()
-async def test_an_accept_is_answered_when_it_is_stored_and_the_next_write_takes_all(it: Lending) -> None:
+@with_share_leader()
+async def test_an_accept_is_answered_when_it_is_stored_and_the_next_write_takes_all(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(3)
     assert await ranges(take(member)) == [(0, 2, 1)]
@@ -84,11 +84,11 @@ async def test_an_accept_is_answered_when_it_is_stored_and_the_next_write_takes_
     assert (it.store.calls, it.store.snapshots) == (["load", "write", "write"], {it.partition(): Snapshot(3)})
     member.close()
     await waits()
-    assert not it.lender.partitions
+    assert not it.share_manager.partitions
 
 
-@with_lending()
-async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Lending) -> None:
+@with_share_leader()
+async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: ShareLeader) -> None:
     first, second = it.member("a"), it.member("b")
     for _ in range(3):
         await it.fill(1)
@@ -101,8 +101,8 @@ async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Len
     assert (it.store.calls, it.store.snapshots) == (["write"], {it.partition(): Snapshot(3)})
 
 
-@with_lending()
-async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(it: Lending) -> None:
+@with_share_leader()
+async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     await take(member)
@@ -116,8 +116,8 @@ async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(
     await soon(lambda: it.store.snapshots == {it.partition(): Snapshot(1)})
 
 
-@with_lending()
-async def test_waiting_members_are_served_in_order_and_a_newcomer_does_not_overtake(it: Lending) -> None:
+@with_share_leader()
+async def test_waiting_members_are_served_in_order_and_a_newcomer_does_not_overtake(it: ShareLeader) -> None:
     first, second, late = (it.member(name) for name in "abc")
     await take(late, max_wait_ms=1)
     waiting = [take(first, 1), take(second, 1)]
@@ -128,16 +128,16 @@ async def test_waiting_members_are_served_in_order_and_a_newcomer_does_not_overt
     assert [await ranges(each) for each in waiting] == [[(0, 0, 1)], [(1, 1, 1)]]
 
 
-@with_lending()
-async def test_each_partition_has_its_turn(it: Lending) -> None:
+@with_share_leader()
+async def test_each_partition_has_its_turn(it: ShareLeader) -> None:
     member = it.member("a", it.partition(0), it.partition(1))
     for number in (0, 0, 0, 1, 1, 1):
         await it.fill(1, number)
     assert [got.partition.partition for _ in range(6) for got in await take(member, 1)] == [0, 1] * 3
 
 
-@with_lending()
-async def test_a_waiting_member_is_woken_by_a_release_a_close_and_the_end_of_a_lock(it: Lending) -> None:
+@with_share_leader()
+async def test_a_waiting_member_is_woken_by_a_release_a_close_and_the_end_of_a_lock(it: ShareLeader) -> None:
     one, other, third = (it.member(name) for name in "abc")
     await it.fill(1)
     await take(one)
@@ -151,12 +151,12 @@ async def test_a_waiting_member_is_woken_by_a_release_a_close_and_the_end_of_a_l
     other.close()
     assert await ranges(waiting) == [(0, 0, 3)]
     assert await ranges(take(third)) == [(0, 0, 4)]
-    assert it.lender.expired_locks >= 1
+    assert it.share_manager.expired_locks >= 1
     assert await say(it, other, 0, 0, ACCEPT) is ErrorCode.INVALID_RECORD_STATE
 
 
-@with_lending()
-async def test_a_waiting_member_is_woken_by_the_end_of_a_pause_and_by_free_locks(it: Lending) -> None:
+@with_share_leader()
+async def test_a_waiting_member_is_woken_by_the_end_of_a_pause_and_by_free_locks(it: ShareLeader) -> None:
     it.configure(share_retry_backoff_ms=20, share_partition_max_record_locks=2)
     one, other = it.member("a"), it.member("b")
     await it.fill(3)
@@ -171,8 +171,8 @@ async def test_a_waiting_member_is_woken_by_the_end_of_a_pause_and_by_free_locks
     assert it.monotonic_ms() >= released_ms + 20
 
 
-@with_lending()
-async def test_a_cancelled_fetch_leaves_nothing_lent(it: Lending) -> None:
+@with_share_leader()
+async def test_a_cancelled_fetch_leaves_nothing_delivered(it: ShareLeader) -> None:
     member = it.member("a")
     waiting = take(member)
     await waits(waiting)
@@ -184,8 +184,8 @@ async def test_a_cancelled_fetch_leaves_nothing_lent(it: Lending) -> None:
     assert await ranges(take(it.member("b"))) == [(0, 0, 1)]
 
 
-@with_lending()
-async def test_a_fetch_waits_for_its_bytes_and_takes_what_there_is_at_the_end(it: Lending) -> None:
+@with_share_leader()
+async def test_a_fetch_waits_for_its_bytes_and_takes_what_there_is_at_the_end(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1, size=100)
     waiting = take(member, min_bytes=1000)
@@ -196,8 +196,8 @@ async def test_a_fetch_waits_for_its_bytes_and_takes_what_there_is_at_the_end(it
     assert await ranges(take(member, min_bytes=1000, max_wait_ms=1)) == [(2, 2, 1)]
 
 
-@with_lending()
-async def test_the_limit_of_bytes_holds_except_for_the_first_batch(it: Lending) -> None:
+@with_share_leader()
+async def test_the_limit_of_bytes_holds_except_for_the_first_batch(it: ShareLeader) -> None:
     member = it.member("a", it.partition(0), it.partition(1))
     for number in (0, 0, 1):
         await it.fill(1, number, size=1000)
@@ -205,8 +205,8 @@ async def test_the_limit_of_bytes_holds_except_for_the_first_batch(it: Lending) 
     assert [sent(got) for got in await take(member, max_bytes=1500)] == [[0]]
 
 
-@with_lending()
-async def test_strict_members_are_sent_only_their_part_of_a_large_batch(it: Lending) -> None:
+@with_share_leader()
+async def test_strict_members_are_sent_only_their_part_of_a_large_batch(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1000, size=100)
     await it.fill(1000, size=100, compression=1)
@@ -217,8 +217,8 @@ async def test_strict_members_are_sent_only_their_part_of_a_large_batch(it: Lend
     assert [sent(got) for got in await take(member, 3)] == [[999, 1000, 1001]]
 
 
-@with_lending(racks=("", ""))
-async def test_only_committed_records_are_lent(it: Lending) -> None:
+@with_share_leader(racks=("", ""))
+async def test_only_committed_records_are_delivered(it: ShareLeader) -> None:
     await it.broker.create_topic("copied", [1, 2])
     await it.fill(2, topic="copied")
     waiting = take(it.member("a", it.partition(0, "copied")))
@@ -228,8 +228,8 @@ async def test_only_committed_records_are_lent(it: Lending) -> None:
     assert await ranges(waiting) == [(0, 1, 1)]
 
 
-@with_lending()
-async def test_under_read_committed_a_member_waits_for_the_outcome_and_gets_nothing_aborted(it: Lending) -> None:
+@with_share_leader()
+async def test_under_read_committed_a_member_waits_for_the_outcome_and_gets_nothing_aborted(it: ShareLeader) -> None:
     it.configure(share_isolation_level="read_committed")
     member, leader = it.member("a"), replica(it).leader
     assert leader is not None
@@ -243,19 +243,19 @@ async def test_under_read_committed_a_member_waits_for_the_outcome_and_gets_noth
     assert [(sent(got), got.ranges) for got in await waiting] == [([2, 3], ((2, 3, 1),))]
     await say(it, member, 2, 3, ACCEPT)
     await take(member, max_wait_ms=0)
-    assert it.lender.progress(GROUP, it.partition(), Snapshot(0)) == Progress(6, 6, 0, 0, 0, 0, 0)
+    assert it.share_manager.progress(GROUP, it.partition(), Snapshot(0)) == Progress(6, 6, 0, 0, 0, 0, 0)
 
 
-@with_lending()
-async def test_a_new_group_has_its_settings_from_the_first_record_on_although_the_leader_lags(it: Lending) -> None:
+@with_share_leader()
+async def test_a_new_group_has_its_settings_from_the_first_record_on_although_the_leader_lags(it: ShareLeader) -> None:
     await it.fill(2)
     await it.fill(2, transactional=True, producer_id=1, base_sequence=0)
     it.unseen_settings = {"share_isolation_level": "read_committed"}
     assert await ranges(take(it.member("a"))) == [(0, 1, 1)]
 
 
-@with_lending()
-async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: Lending) -> None:
+@with_share_leader()
+async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: ShareLeader) -> None:
     for _ in range(3):
         await it.fill(1, size=100)
     (path,) = (it.broker.context.config.log_dirs[0] / "t-0").glob("*.log")
@@ -272,15 +272,15 @@ async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: Lending) -> No
     assert it.store.snapshots[it.partition()] == Snapshot(1)
 
 
-@with_lending()
-async def test_deleted_records_are_passed_over(it: Lending) -> None:
+@with_share_leader()
+async def test_deleted_records_are_passed_over(it: ShareLeader) -> None:
     await it.fill(5)
     replica(it).log.advance_log_start_to(Offset(3))
     assert await ranges(take(it.member("a"))) == [(3, 4, 1)]
 
 
-@with_lending()
-async def test_a_new_member_finds_out_that_the_state_in_memory_was_reset(it: Lending) -> None:
+@with_share_leader()
+async def test_a_new_member_finds_out_that_the_state_in_memory_was_reset(it: ShareLeader) -> None:
     old = it.member("a")
     await it.fill(2)
     await take(old)
@@ -289,8 +289,8 @@ async def test_a_new_member_finds_out_that_the_state_in_memory_was_reset(it: Len
     assert await ranges(take(it.member("b"))) == [(1, 1, 1)]
 
 
-@with_lending()
-async def test_a_leader_that_has_been_replaced_stops_lending_when_its_lease_ends(it: Lending) -> None:
+@with_share_leader()
+async def test_a_leader_that_has_been_replaced_stops_delivering_when_its_lease_ends(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     await take(member)
@@ -300,8 +300,8 @@ async def test_a_leader_that_has_been_replaced_stops_lending_when_its_lease_ends
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.NOT_LEADER_OR_FOLLOWER)]
 
 
-@with_lending()
-async def test_an_accept_fails_if_its_write_is_fenced(it: Lending) -> None:
+@with_share_leader()
+async def test_an_accept_fails_if_its_write_is_fenced(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     await take(member)
@@ -310,8 +310,8 @@ async def test_an_accept_fails_if_its_write_is_fenced(it: Lending) -> None:
     assert await ranges(take(member)) == [(0, 0, 1)]
 
 
-@with_lending()
-async def test_a_member_waits_for_a_coordinator_and_hears_of_a_missing_group(it: Lending) -> None:
+@with_share_leader()
+async def test_a_member_waits_for_a_coordinator_and_hears_of_a_missing_group(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     it.store.error = ErrorCode.GROUP_ID_NOT_FOUND
@@ -323,8 +323,8 @@ async def test_a_member_waits_for_a_coordinator_and_hears_of_a_missing_group(it:
     assert await ranges(waiting) == [(0, 0, 1)]
 
 
-@with_lending()
-async def test_records_in_the_place_of_lost_ones_are_lent(it: Lending) -> None:
+@with_share_leader()
+async def test_records_in_the_place_of_lost_ones_are_delivered(it: ShareLeader) -> None:
     it.store.reset(it.partition(), 10)
     waiting = take(it.member("a"))
     await waits(waiting)
@@ -332,20 +332,20 @@ async def test_records_in_the_place_of_lost_ones_are_lent(it: Lending) -> None:
     assert await ranges(waiting) == [(0, 0, 1)]
 
 
-@with_lending()
-async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: Lending) -> None:
+@with_share_leader()
+async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: ShareLeader) -> None:
     await it.fill(2)
     for change in (it.broker.cluster.fence, it.broker.cluster.unfence):
         change(1)
         await it.replay()
     await it.fill(5)
     stored = it.store.snapshots[it.partition()] = Snapshot(6, log_epoch=0)  # that leader had six records
-    assert it.lender.progress(GROUP, it.partition(), stored) == Progress(2, 7, 5, 5, 0, 0, 0)
+    assert it.share_manager.progress(GROUP, it.partition(), stored) == Progress(2, 7, 5, 5, 0, 0, 0)
     assert await ranges(take(it.member("a"))) == [(2, 6, 1)]
 
 
-@with_lending()
-async def test_a_coordinator_that_answers_too_late_for_the_lease_is_logged_once(it: Lending) -> None:
+@with_share_leader()
+async def test_a_coordinator_that_answers_too_late_for_the_lease_is_logged_once(it: ShareLeader) -> None:
     member, check = it.member("a"), it.store.check
     await it.fill(1)
     await take(member)
@@ -361,8 +361,8 @@ async def test_a_coordinator_that_answers_too_late_for_the_lease_is_logged_once(
     assert [call.args[0].split()[0] for call in log.warning.call_args_list] == ["share_coordinator_too_slow"]
 
 
-@with_lending(racks=("", ""))
-async def test_the_end_of_the_leadership_ends_waits_and_locks(it: Lending) -> None:
+@with_share_leader(racks=("", ""))
+async def test_the_end_of_the_leadership_ends_waits_and_locks(it: ShareLeader) -> None:
     await it.broker.create_topic("copied", [1, 2])
     member = it.member("a", it.partition(0, "copied"))
     waiting = take(member)
@@ -372,11 +372,11 @@ async def test_the_end_of_the_leadership_ends_waits_and_locks(it: Lending) -> No
     assert await errors(waiting) == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
     accept = {it.partition(0, "copied"): [Acknowledgement(0, 0, ACCEPT)]}
     assert set((await member.acknowledge(accept)).values()) == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
-    assert not it.lender.partitions
+    assert not it.share_manager.partitions
 
 
-@with_lending()
-async def test_a_group_may_forbid_renewals(it: Lending) -> None:
+@with_share_leader()
+async def test_a_group_may_forbid_renewals(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     await take(member)
@@ -385,8 +385,8 @@ async def test_a_group_may_forbid_renewals(it: Lending) -> None:
     assert await say(it, member, 0, 0, RENEW) is ErrorCode.INVALID_RECORD_STATE
 
 
-@with_lending()
-async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_accepted_the_first(it: Lending) -> None:
+@with_share_leader()
+async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_accepted_the_first(it: ShareLeader) -> None:
     both = it.partition(0), it.partition(1)
     crashed, member = it.member("a", *both), it.member("b", *both)
     for number in (0, 1):
@@ -401,8 +401,8 @@ async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_acce
 
 
 @pytest.mark.slow
-@with_lending()
-async def test_a_large_batch_waits_for_memory(it: Lending) -> None:
+@with_share_leader()
+async def test_a_large_batch_waits_for_memory(it: ShareLeader) -> None:
     await it.broker.create_topic("large", [1], **{"max.message.bytes": str(2 * USUAL_BATCH_BYTES_MAX)})
     await it.fill(1, topic="large", size=USUAL_BATCH_BYTES_MAX)
     responses = it.broker.replica_manager.large_responses
@@ -415,8 +415,8 @@ async def test_a_large_batch_waits_for_memory(it: Lending) -> None:
     await soon(lambda: responses.free_bytes == free_bytes)
 
 
-@with_lending()
-async def test_locks_outlast_a_new_leader_epoch_of_the_same_leader(it: Lending) -> None:
+@with_share_leader()
+async def test_locks_outlast_a_new_leader_epoch_of_the_same_leader(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(1)
     await take(member)
@@ -429,8 +429,8 @@ async def test_locks_outlast_a_new_leader_epoch_of_the_same_leader(it: Lending) 
     assert await ranges(waiting) == [(1, 1, 1)]
 
 
-@with_lending()
-async def test_the_metrics_count_members_and_records(it: Lending) -> None:
+@with_share_leader()
+async def test_the_metrics_count_members_and_records(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(6)
     await take(member)
@@ -439,19 +439,19 @@ async def test_the_metrics_count_members_and_records(it: Lending) -> None:
     it.skip(it.settings.share_record_lock_duration_ms)
     await take(member)
     await waits()
-    values = [[sample.value for sample in family.samples] for family in share_families(it.lender)]
+    values = [[sample.value for sample in family.samples] for family in share_families(it.share_manager)]
     assert values == [[1], [1], [0, 3, 1, 0, 0, 0], [2], [0]]
 
 
-@with_lending()
-async def test_records_that_are_given_up_without_dead_letters_are_counted_and_logged(it: Lending) -> None:
+@with_share_leader()
+async def test_records_that_are_archived_without_dead_letters_are_counted_and_logged(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(4)
     await take(member)
-    with TestCase().assertLogs("klamm.broker.shares.lender", "WARNING") as log:
+    with TestCase().assertLogs("klamm.broker.shares.partition_manager", "WARNING") as log:
         await say(it, member, 0, 1, AcknowledgeType.REJECT)
         await say(it, member, 2, 3, ACCEPT)
     [line] = log.output
     assert f"jobs_dropped group={GROUP!r} partition=t-0 count=2" in line
-    counts = {family.name: [each.value for each in family.samples] for family in share_families(it.lender)}
+    counts = {family.name: [each.value for each in family.samples] for family in share_families(it.share_manager)}
     assert counts["klamm_share_dropped_records_total"] == [2]

@@ -1,6 +1,6 @@
 """The share partitions that one broker leads, and the members that read them. It opens no socket, and checks no rights.
 
-A member is a `LocalBorrower`, and a partition as one group reads it is a `LedPartition`. Their modules are imported
+A member is a `ShareMember`, and a partition as one group reads it is a `LedPartition`. Their modules are imported
 when they are first needed, because most clusters have no share group.
 """
 
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
     from ..replication.replica_manager import ReplicaManager
-    from .borrower import LocalBorrower
+    from .delivery import AcknowledgeType, Progress
     from .led_partition import LedPartition
-    from .lending import AcknowledgeType, Progress
+    from .share_member import ShareMember
     from .stored_state import Snapshot, StateStore
 
 logger = logging.getLogger(__name__)
@@ -45,8 +45,8 @@ _HAND_OVER_SECONDS: Final = 0.1
 """A large response counts against the memory for this long. Then its listener has it, and counts it."""
 
 
-class LocalLender:
-    """Implements `Lender`. Call `metadata_applied` for each new image, and `shutdown` at the end."""
+class SharePartitionManager:
+    """One per broker. Call `metadata_applied` for each new image, and `shutdown` at the end."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class LocalLender:
         self._image = image
         self._sessions_max = sessions_max
         self._on_fatal = on_fatal
-        self._borrowers: dict[tuple[str, str], LocalBorrower] = {}
+        self._members: dict[tuple[str, str], ShareMember] = {}
         self._led: dict[tuple[str, TopicIdPartition], LedPartition] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._is_stopped = False
@@ -86,7 +86,9 @@ class LocalLender:
         self._log = BoundedLog(logger)
 
     def report_dropped(self, group_id: str, partition: str, count: int) -> None:
-        """Records were given up without a dead letter. Only this report distinguishes them from accepted ones."""
+        """Reports records that were archived without a dead letter. Only this report distinguishes them from accepted
+        ones.
+        """
         self.dropped += count
         message = "jobs_dropped group=%r partition=%s count=%d: the group has no dead-letter topic"
         self._log.warning(message, group_id, partition, count)
@@ -97,29 +99,29 @@ class LocalLender:
         return has_share_groups(self._image().metadata_version)
 
     @property
-    def borrowers(self) -> Collection[LocalBorrower]:
-        return self._borrowers.values()
+    def members(self) -> Collection[ShareMember]:
+        return self._members.values()
 
     @property
     def partitions(self) -> Collection[LedPartition]:
         return self._led.values()
 
     def has_member(self, group_id: str, member_id: str) -> bool:
-        return (group_id, member_id) in self._borrowers
+        return (group_id, member_id) in self._members
 
-    def open(self, group_id: str, member_id: str) -> LocalBorrower | ErrorCode:
-        """See `Lender`."""
-        from .borrower import LocalBorrower
+    def open(self, group_id: str, member_id: str) -> ShareMember | ErrorCode:
+        """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED if there are too many."""
+        from .share_member import ShareMember
 
-        if (earlier := self._borrowers.get((group_id, member_id))) is not None:
+        if (earlier := self._members.get((group_id, member_id))) is not None:
             earlier.close()
-        if len(self._borrowers) >= self._sessions_max:
+        if len(self._members) >= self._sessions_max:
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
-        borrower = self._borrowers[group_id, member_id] = LocalBorrower(self, group_id, member_id)
-        return borrower
+        member = self._members[group_id, member_id] = ShareMember(self, group_id, member_id)
+        return member
 
     def progress(self, group_id: str, partition: TopicIdPartition, stored: Snapshot) -> Progress | ErrorCode:
-        """See `Lender`."""
+        """Computes the progress from the state in memory, or from `stored` if no member reads the partition now."""
         from .leased_state import end_of_known_records
         from .led_partition import rules_of
         from .share_partition import SharePartition
@@ -155,24 +157,24 @@ class LocalLender:
         """Leaders and settings may have changed."""
         for led in tuple(self._led.values()):
             led.refresh()
-        for borrower in tuple(self._borrowers.values()):
-            borrower.retry()
+        for member in tuple(self._members.values()):
+            member.retry()
 
     def end_waits(self) -> None:
         """Answers all waiting members."""
-        for borrower in self._borrowers.values():
-            borrower.end_wait()
+        for member in self._members.values():
+            member.end_wait()
 
     async def shutdown(self) -> None:
         """Forgets all locks. Their deliveries do not count, as after any change of the leader."""
         self._is_stopped = True
         for led in tuple(self._led.values()):
             led.close()
-        for borrower in tuple(self._borrowers.values()):
-            borrower.close()
+        for member in tuple(self._members.values()):
+            member.close()
         await end_tasks(*self._tasks)
 
-    # --- for borrowers and partitions ------------------------------------------------------------------------
+    # --- for members and partitions ------------------------------------------------------------------------
 
     def leading(self, name: TopicIdPartition) -> tuple[Partition, LeaderReplica] | ErrorCode:
         """See `Partitions.leading`."""
@@ -203,8 +205,8 @@ class LocalLender:
     def forget(self, group_id: str, name: TopicIdPartition) -> None:
         del self._led[group_id, name]
 
-    def closed(self, borrower: LocalBorrower) -> None:
-        del self._borrowers[borrower.group_id, borrower.member_id]
+    def closed(self, member: ShareMember) -> None:
+        del self._members[member.group_id, member.member_id]
 
     def count_response(self, size_bytes: int) -> None:
         """Members that are served in the same moment must not each read a large batch."""
