@@ -7,7 +7,11 @@ the command is called, so that `klamm --help` is quick.
 from __future__ import annotations
 
 import io
+import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from types import FrameType
 from typing import Annotated, Any, Final
 
 import typer
@@ -15,7 +19,6 @@ import typer
 from ..deploy.machine.errors import DeployError
 from ..proto.build_info import VERSION_LINE
 from .commands import CommandLineError, Commands, LazyCommand
-from .signals import ended_like_ctrl_c
 from .terminal.output import describe_os_error, say
 
 COMMANDS: Final = (
@@ -60,6 +63,8 @@ COMMANDS: Final = (
     LazyCommand("demo", "demo.command:commands", "Run a demo, which starts its own cluster."),
 )
 """In the order of `klamm --help`: commands first, and then groups of commands."""
+_SIGNALS: Final = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
+"""Windows has no SIGHUP."""
 
 
 class _TopLevelCommands(Commands):
@@ -85,7 +90,7 @@ def main() -> None:
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
     try:
-        with ended_like_ctrl_c():
+        with _signals_as_ctrl_c():
             sys.exit(app(prog_name="klamm", obj=_chosen_servers, standalone_mode=False))
     except CommandLineError as error:
         shown = io.StringIO()
@@ -123,3 +128,31 @@ def _chosen_servers(servers: str | None, profile: str | None) -> str | None:
     from .chosen_cluster import chosen_servers  # here, because it imports all that manages local processes
 
     return chosen_servers(servers, profile)
+
+
+@contextmanager
+def _signals_as_ctrl_c() -> Iterator[None]:
+    """Makes SIGTERM and SIGHUP raise KeyboardInterrupt in the block, once. A signal that `nohup` ignores stays ignored.
+
+    These signals come from `timeout 10 klamm consume ...`, from service managers, and from a terminal that is closed.
+    A consumer that ends without leaving its group would keep its partitions until its session expires after 45 s.
+    """
+    before = {number: handler for number in _SIGNALS if (handler := signal.getsignal(number)) is not signal.SIG_IGN}
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        # `timeout` and shells send the signal twice. The second one must not interrupt what the first one began.
+        for other in before:
+            signal.signal(other, _do_nothing)
+        raise KeyboardInterrupt
+
+    for number in before:
+        signal.signal(number, interrupt)
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _do_nothing(number: int, frame: FrameType | None) -> None:
+    """Not SIG_IGN, which the programs that a command starts would inherit."""

@@ -75,8 +75,8 @@ def backup(
         )
     if copied.manifest_damage:
         say(copied.manifest_damage)
-    if copied.mended:
-        say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.mended)))
+    if copied.repaired:
+        say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.repaired)))
     failures = {
         "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
         "these could not be copied now, but all others were:": copied.skipped,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -14,13 +15,13 @@ import typer
 from ..client.operations import reading
 from ..client.operations.record_json import json_line
 from ..client.operations.record_range import END, START, RecordRange, parse_offset_range, parse_time_range
+from ..client.operations.units import timestamp_text
 from ..client.structs import ConsumerRecord
 from ..schemas import wire_format
 from ..schemas.sandbox import BlockingSandbox
 from .arguments import now_ms, reading_option
 from .chosen_registry import RegistryUrl, known_registry
 from .completion import complete_topic
-from .record_format import Part, parse_format
 from .record_schemas import Decoding
 from .terminal.output import BootstrapServers, client_errors, connected_admin, reachable_servers
 
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
 _METADATA_AGE_MS: Final = 300_000
 _REGEX_METADATA_AGE_MS: Final = 2000
 """How soon a new topic is noticed that matches --regex."""
+Part = Callable[[ConsumerRecord], bytes]
+
+_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "\\": "\\"}
 
 
 @client_errors()
@@ -261,3 +265,60 @@ def _print_records(
             )
     finally:
         output.flush()
+
+
+def parse_format(text: str | None) -> list[Part]:
+    """Turns a format into functions that each return a part of the line. :raises typer.BadParameter: unknown field"""
+    text = "%s\\n" if text is None else text
+    parts: list[Part] = []
+    literal = ""
+    position = 0
+    while position < len(text):
+        letter = text[position]
+        following = text[position + 1] if position + 1 < len(text) else ""
+        position += 2
+        if letter == "\\" and following in _ESCAPES:
+            literal += _ESCAPES[following]
+        elif letter == "%" and following == "%":
+            literal += "%"
+        elif letter == "%":
+            field = _FIELDS.get(following)
+            if field is None:
+                raise typer.BadParameter(
+                    f"unknown field %{following}; see --help for all fields", param_hint="--format"
+                )
+            parts += [_constant(literal), field] if literal else [field]
+            literal = ""
+        else:
+            literal += letter
+            position -= 1
+    return [*parts, _constant(literal)] if literal else parts
+
+
+def _constant(text: str) -> Part:
+    encoded = text.encode()
+    return lambda record: encoded
+
+
+def _time(record: ConsumerRecord) -> bytes:
+    return timestamp_text(record.timestamp).encode()
+
+
+def _headers(record: ConsumerRecord) -> bytes:
+    return b",".join(name.encode() + b"=" + (value or b"") for name, value in record.headers)
+
+
+_FIELDS: Final[dict[str, Part]] = {
+    "t": lambda record: record.topic.encode(),
+    "p": lambda record: b"%d" % record.partition,
+    "o": lambda record: b"%d" % record.offset,
+    "k": lambda record: record.key or b"",
+    "s": lambda record: record.value or b"",
+    "v": lambda record: record.value or b"",
+    "T": lambda record: b"%d" % record.timestamp,
+    "D": _time,
+    "h": _headers,
+    "K": lambda record: b"%d" % record.serialized_key_size,
+    "S": lambda record: b"%d" % record.serialized_value_size,
+    "e": lambda record: b"%d" % (-1 if record.leader_epoch is None else record.leader_epoch),
+}

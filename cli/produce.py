@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, cast
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast
 from uuid import uuid4
 
 import typer
@@ -21,7 +21,6 @@ from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part
 from .arguments import Topic
 from .chosen_registry import RegistryUrl, known_registry, required_registry
-from .file_progress import FileProgress
 from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
 from .terminal.output import (
     BootstrapServers,
@@ -40,6 +39,7 @@ _TOPIC_WAIT_MS = 3000
 _BUFFER_BYTES = 32 * 1024 * 1024
 _TRANSACTION_TIMEOUT_MS = 300_000
 """For all lines. If the command is paused or its machine fails, readers of committed records wait for this long."""
+_PROGRESS_EVERY: Final = 500
 
 
 class _Outcome:
@@ -213,7 +213,7 @@ def produce(
         source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
         transaction: Any = _all_or_none(producer) if transactional else nullcontext()
         try:
-            with transaction, source as stream, FileProgress(file) as advance:
+            with transaction, source as stream, _FileProgress(file) as advance:
                 lines = _lines(stream if encoding is None else encoding.lines(stream), advance)
                 _send_all(producer, topic, lines, record_of, outcome)
         except _LineError as error:
@@ -331,3 +331,42 @@ def _report(outcome: _Outcome, topic: str, is_new: bool) -> None:
     if outcome.first_failure is not None:
         number, error = outcome.first_failure
         say(f"klamm: {count_of(outcome.failed, 'record')} failed, the first in line {number}: {error}", sys.stderr)
+
+
+class _FileProgress:
+    """Shows a progress bar on a terminal if the size of the input is known, otherwise nothing."""
+
+    def __init__(self, file: Path | None) -> None:
+        self._total = file.stat().st_size if file is not None and sys.stderr.isatty() else None
+        self._bar: Any = None
+        self._task: Any = None
+        self._lines = 0
+        self._bytes = 0
+
+    def __enter__(self) -> Any:
+        if self._total is not None:
+            from rich.console import Console
+            from rich.progress import BarColumn, DownloadColumn, Progress, TimeRemainingColumn, TransferSpeedColumn
+
+            self._bar = Progress(
+                BarColumn(),
+                DownloadColumn(),
+                TransferSpeedColumn(),
+                TimeRemainingColumn(),
+                console=Console(stderr=True),
+            )
+            self._task = self._bar.add_task("produce", total=self._total)
+            self._bar.start()
+        return self.advance
+
+    def advance(self, size_bytes: int) -> None:
+        if self._bar is not None:
+            self._lines += 1
+            self._bytes += size_bytes
+            if self._lines % _PROGRESS_EVERY == 0:
+                self._bar.update(self._task, completed=self._bytes)
+
+    def __exit__(self, *_: object) -> None:
+        if self._bar is not None:
+            self._bar.update(self._task, completed=self._total)
+            self._bar.stop()

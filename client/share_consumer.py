@@ -140,7 +140,7 @@ class ShareConsumer(_ShareConsumerBase):
         try:
             while not runtime.is_stopped and not timed_out:
                 if (delivery := runtime.take(taker)) is not None:
-                    return Job(self, delivery)
+                    return Job(self._runtime, delivery, self._around_work)
                 timed_out = not runtime.is_stopped and not waiter.wait(deadline - time.monotonic())
             return None
         except BaseException:
@@ -234,7 +234,7 @@ class AsyncShareConsumer(_ShareConsumerBase):
             while not runtime.is_stopped and not timed_out:
                 woken.clear()
                 if (delivery := runtime.take(taker)) is not None:
-                    return Job(self, delivery)
+                    return Job(self._runtime, delivery, self._around_work)
                 timed_out = not runtime.is_stopped and not await _wait(woken, deadline - time.monotonic())
             return None
         except BaseException:

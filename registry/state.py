@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any, Final
 
-from .records import Item, KeyType
+from .errors import Code, RegistryError
+from .records import Item, KeyType, decode_value
 from .sizes import DELETED_ID_BYTES, entry_size, version_size
 from .subjects import DEFAULT_CONTEXT, join, split
 from .version import Json, Version
@@ -179,3 +180,16 @@ class State:
 
 def _scopes(scope: str) -> tuple[str, ...]:
     return "", join(split(scope)[0], ""), scope
+
+
+def check_capacity(state: State, item: Item, value: bytes, bytes_max: int) -> None:
+    """Checks that a new record fits in `max.stored.bytes`. :raises RegistryError: it would exceed the limit"""
+    if not item.name:
+        return  # there is only one global mode and one set of global settings, and an operator may need them now
+    growth = state.growth(item, decode_value(item, value, 0)[0])
+    if growth > 0 and state.stored_bytes + growth > bytes_max:
+        raise RegistryError(
+            Code.NOT_PERMITTED,
+            f"The registry is full: it holds {state.stored_bytes} bytes, this needs {growth} more, and its setting "
+            f"max.stored.bytes is {bytes_max}. Delete unused subjects or versions permanently, or raise the setting.",
+        )

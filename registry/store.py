@@ -16,14 +16,13 @@ from random import Random, SystemRandom
 from typing import Any, Final
 
 from ..transport.cancellation import end_tasks
-from .capacity import check_capacity
 from .decision import Decision
 from .errors import Code, RegistryError
 from .follower import Follower
 from .log import Log, LogError, UnusableTopicError
 from .records import encode
 from .sizes import STORED_BYTES_MAX
-from .state import DEFAULT_LEVEL, State
+from .state import DEFAULT_LEVEL, State, check_capacity
 
 logger = logging.getLogger(__name__)
 

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final, TypeVar
 
 from ...client import Consumer, TopicPartition
@@ -20,7 +21,7 @@ from ...client.structs import Problem
 from ...deploy.local import LocalCluster
 from ...deploy.machine.errors import ClusterStateError
 from ...proto.broker_pb2 import TopicDescription
-from .bit_flip import flip_bit
+from ...proto.records.batch import HEADER_SIZE, RecordBatchHeader, batches
 from .load import AckLedger
 from .view import EventKind
 
@@ -216,3 +217,15 @@ class FaultScript:
     def _pause(self, seconds: float) -> None:
         if self._stop.wait(seconds):
             raise ClusterStateError("the demo was stopped")
+
+
+def flip_bit(partition_folder: Path) -> RecordBatchHeader:
+    """Flips a bit in the middle batch of the first segment, as a failing disk would. Returns that batch's header."""
+    with min(partition_folder.glob("*.log")).open("r+b") as segment:
+        data = segment.read()
+        found = list(batches(data))
+        start, header = found[len(found) // 2]
+        position = start + (HEADER_SIZE + header.size_bytes) // 2
+        segment.seek(position)
+        segment.write(bytes([data[position] ^ 1]))
+    return header

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto import dead_letter_headers as names
 from ...proto.errors import KafkaError
@@ -55,9 +55,8 @@ class LostJobError(KafkaError):
     """A dead letter cannot be sent back."""
 
 
-class Originals(Protocol):
-    def __call__(self, origin: Origin, /) -> ConsumerRecord | None:
-        """The record that was given up; None if its topic no longer has it."""
+Originals = Callable[[Origin], ConsumerRecord | None]
+"""Returns the record that a dead letter stands for, or None if its topic no longer has it."""
 
 
 def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | None:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
+from ...proto.records.codec import new_builder, read_batch
 
 logger = logging.getLogger(__name__)
 
@@ -139,3 +140,23 @@ class ProducerBatch:
                 listener()
             except Exception:  # one failing listener must not affect the others
                 logger.exception("batch_listener_failed partition=%s", self.topic_partition)
+
+
+def split_batch(batch: ProducerBatch) -> list[tuple[int, ProducerBatch]]:
+    """Splits a batch that is too large for a broker into two halves, and keeps the order of its records.
+
+    Returns each half with the index of its first record in the old batch.
+    """
+    if batch.data is None or batch.record_count < 2:
+        raise ValueError("only a built batch with several records can be split")
+    half = (batch.record_count + 1) // 2
+    parts = [
+        (first, ProducerBatch(batch.topic_partition, new_builder(batch.size_bytes + 1024), 0, batch.created_ms))
+        for first in (0, half)
+    ]
+    for number, record in enumerate(read_batch(bytes(batch.data))):
+        part = parts[0 if number < half else 1][1]
+        added = part.builder.append(part.record_count, record.timestamp, record.key, record.value, record.headers)
+        part.record_count += 1
+        part.size_bytes += added.size
+    return parts

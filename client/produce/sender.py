@@ -28,11 +28,10 @@ from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..structs import BrokerAddress
 from .accumulator import Accumulator
-from .batch_split import split_batch
 from .delays import DelayLog
 from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, SentBatch
-from .producer_batch import ProducerBatch
+from .producer_batch import ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
 from .transaction_manager import TransactionManager
 

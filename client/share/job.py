@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
-from typing import Any, Final, NoReturn, Protocol, Self
+from typing import Any, Final, NoReturn, Self
 
 from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
@@ -20,11 +20,7 @@ logger = logging.getLogger(__name__)
 
 _PAST_TENSE: Final = {pb.ACCEPT: "accepted", pb.RELEASE: "released", pb.REJECT: "rejected"}
 
-
-class _Owner(Protocol):
-    _runtime: ShareRuntime
-
-    def _around_work(self, record: ConsumerRecord) -> AbstractContextManager[object] | None: ...
+_AroundWork = Callable[[ConsumerRecord], AbstractContextManager[object] | None]
 
 
 class Job:
@@ -35,10 +31,12 @@ class Job:
     A job can be handed to another thread or task. One that is dropped without an outcome is released, with a warning.
     """
 
-    __slots__ = ("_around", "_delivery", "_outcome", "_owner", "record")
+    __slots__ = ("_around", "_around_work", "_delivery", "_outcome", "_runtime", "record")
 
-    def __init__(self, owner: _Owner, delivery: Delivery) -> None:
-        self._owner = owner  # a consumer must not be closed as forgotten while one of its jobs is in use
+    def __init__(self, runtime: ShareRuntime, delivery: Delivery, around_work: _AroundWork) -> None:
+        self._runtime = runtime
+        # This bound method also keeps the consumer alive, so it is not garbage collected while a job is in use.
+        self._around_work = around_work
         self._delivery = delivery
         self._outcome: pb.Outcome.ValueType | None = None
         self._around: AbstractContextManager[object] | None = None
@@ -86,7 +84,7 @@ class Job:
         return self._settle(pb.REJECT, str(reason))
 
     def __enter__(self) -> Self:
-        self._around = self._owner._around_work(self.record)
+        self._around = self._around_work(self.record)
         if self._around is not None:
             self._around.__enter__()
         return self
@@ -120,19 +118,19 @@ class Job:
 
     def __del__(self) -> None:
         if getattr(self, "_outcome", pb.RELEASE) is None:  # Ctrl-C may have ended the constructor
-            self._owner._runtime.abandon(self._delivery)
+            self._runtime.abandon(self._delivery)
 
     def _fail(self, error: BaseException) -> bool:
         """Releases the job. Returns True if the caller should suppress the error."""
         if self._outcome is None:
             self.release(f"{type(error).__name__}: {error}".removesuffix(": "))
-        if not isinstance(error, self._owner._runtime.config.suppress):
+        if not isinstance(error, self._runtime.config.suppress):
             return False
         logger.error("job_failed job=%s attempt=%d", self._delivery, self.delivery_count, exc_info=error)
         return True
 
     def _settle(self, outcome: pb.Outcome.ValueType, reason: str) -> Receipt:
-        runtime = self._owner._runtime
+        runtime = self._runtime
         if self._outcome is None:
             runtime.settle(self._delivery, outcome, reason)
             self._outcome = outcome

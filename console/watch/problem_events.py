@@ -195,7 +195,7 @@ _OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
 
 
 def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
-    """What has begun, what was mended, and what has ended. Many partitions with the same story are one event."""
+    """What has begun, what was repaired, and what has ended. Many partitions with the same story are one event."""
     before = {_identity(each) for each in (*old.faults, *old.notices)}
     begun = [each for each in (*new.faults, *new.notices) if _identity(each) not in before]
     known = set(old.events)

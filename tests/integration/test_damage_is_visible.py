@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from klamm.cli.app import app
-from klamm.cli.demo.bit_flip import flip_bit
+from klamm.cli.demo.faults import flip_bit
 from klamm.client import Producer
 from klamm.deploy.local import LocalCluster
 from typer.testing import CliRunner

@@ -97,7 +97,7 @@ class ArchivedTopic:
     file_ends: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """By partition and name of the file: the offset after its last record. So the loss of a file can be named."""
     lost: Sequence[Damage] = ()
-    """What damaged files had, and the cluster had not any more when they were mended."""
+    """What damaged files had, and the cluster had not any more when they were repaired."""
     stamp: int | None = None
     """31 bits that tell its files from those of other topics. None in older backups."""
 
@@ -292,7 +292,7 @@ class Archive:
 
 class ArchivedPartition:
     """The records of one partition, in files that are named after their first offset. A finished file changes only
-    when it is mended.
+    when it is repaired.
     """
 
     def __init__(self, folder: Path, file_ends: Mapping[str, int] | None = None, owner_id: int = NONE_ID) -> None:

@@ -30,7 +30,7 @@ from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, Consumer
 from ..offset_reset import SHARE
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
-from .mending import mend
+from .repair import repair
 from .schema_log import SCHEMAS_TOPIC
 from .settings import read_settings
 from .share_groups import ShareRow, read_share_group
@@ -65,7 +65,7 @@ class Copied:
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
     may_lack_deletions: list[str] = field(default_factory=list)
     """Compacted topics whose last backup is longer ago than they keep tombstones."""
-    mended: list[str] = field(default_factory=list)
+    repaired: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that were copied again."""
     lost: list[str] = field(default_factory=list)
     """The same, where the cluster no longer has them. Later backups do not tell of them again; a restore does."""
@@ -130,7 +130,7 @@ async def back_up(
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
-                    await _mend(archive, archived[topic.name], admin, consumer, topic, copied, save)
+                    await _repair(archive, archived[topic.name], admin, consumer, topic, copied, save)
                     known = archived[topic.name]
                     if await _tombstones_may_be_gone(archive, admin, known):
                         # Saved first: after an interruption, the next backup would not see the gaps any more.
@@ -366,7 +366,7 @@ async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:
     ]
 
 
-async def _mend(
+async def _repair(
     archive: Archive,
     known: ArchivedTopic,
     admin: AsyncAdmin,
@@ -375,7 +375,7 @@ async def _mend(
     copied: Copied,
     save: Callable[[ArchivedTopic], None],
 ) -> None:
-    """Checks the files of earlier backups, and mends them.
+    """Checks the files of earlier backups, and repairs them.
 
     :raises KafkaConfigurationError: an older backup has lost files, and did not note what they had
     """
@@ -388,13 +388,13 @@ async def _mend(
             raise KafkaTimeoutError(f"a file of {partition} is damaged, and its records cannot all be read now")
         await _check_exists(admin, topic)
 
-    def save_mended(mended: ArchivedTopic) -> None:
-        save(replace(mended, sizes_bytes=()))  # they change now
+    def save_repaired(repaired: ArchivedTopic) -> None:
+        save(replace(repaired, sizes_bytes=()))  # they change now
 
     if not known.file_ends and archive.lacks_files(known) and not archive.damage(known):
         raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
-    mended, lost = await mend(archive, known, topic, consumer, read, save_mended)
-    copied.mended += [each.describe(topic.name) for each in mended]
+    repaired, lost = await repair(archive, known, topic, consumer, read, save_repaired)
+    copied.repaired += [each.describe(topic.name) for each in repaired]
     copied.lost += [each.describe(topic.name) for each in lost]
 
 

@@ -73,7 +73,7 @@ def fault_counts(topic: str, reported: ProblemList) -> list[str]:
 
 
 def note_lines(reported: ProblemList) -> list[str]:
-    """Returns what is worth knowing, though it is no fault: what lasts, and then what was mended last."""
+    """Returns what is worth knowing, though it is no fault: what lasts, and then what was repaired last."""
     return [
         *_lines(reported.notices, reported.notices_left_out, "more note"),
         *(f"{_time(event)}, {line_of(event)}" for event in reported.events[-EVENTS_SHOWN:]),

@@ -1,4 +1,4 @@
-"""Backups of a simulated cluster whose files are damaged: a restore goes on, and the next backup mends them."""
+"""Backups of a simulated cluster whose files are damaged: a restore goes on, and the next backup repairs them."""
 
 from __future__ import annotations
 
@@ -95,20 +95,22 @@ async def delete_topics(settings: dict[str, Any]) -> None:
 @pytest.mark.parametrize("kind", DAMAGE)
 def test_a_restore_goes_on_past_damage_and_the_next_backup_mends_it(kind: str, tmp_path: Path) -> None:
     damage, first, end = DAMAGE[kind]
-    folder, mended, check = tmp_path / "backup", tmp_path / "mended", tmp_path / "check"
+    folder, repaired, check = tmp_path / "backup", tmp_path / "repaired", tmp_path / "check"
     named = [f"damaged-0: offsets {first} to {end - 1} (file {FILE})"]
 
     async def test(settings: dict[str, Any]) -> None:
         damage(folder / "topics/damaged/0" / FILE)
-        shutil.copytree(folder, mended)
+        shutil.copytree(folder, repaired)
         async with AsyncProducer(**settings) as producer:
             await producer.send("damaged", b"new")
-        copied = await back_up(mended, **settings)
-        assert (copied.mended, copied.lost, copied.skipped, copied.renamed) == (named, [], [], {})
-        assert values_in(mended, "damaged") == [*VALUES, b"new"]
-        manifest = Archive(mended).read()
+        copied = await back_up(repaired, **settings)
+        assert (copied.repaired, copied.lost, copied.skipped, copied.renamed) == (named, [], [], {})
+        assert values_in(repaired, "damaged") == [*VALUES, b"new"]
+        manifest = Archive(repaired).read()
         assert manifest is not None
-        assert not any(Archive(mended).damage(each) or Archive(mended).lacks_files(each) for each in manifest.topics)
+        assert not any(
+            Archive(repaired).damage(each) or Archive(repaired).lacks_files(each) for each in manifest.topics
+        )
         await delete_topics(settings)
         assert (await restore(folder, **settings)).left_out == named
         await back_up(check, **settings)
@@ -127,7 +129,7 @@ def test_a_foreign_file_under_a_new_name_is_no_part_of_the_backup(first_offset: 
             for value in more:
                 await producer.send("damaged", value)
         copied = await back_up(tmp_path, **settings)
-        assert (copied.mended, copied.lost, copied.records) == ([], [], len(more))
+        assert (copied.repaired, copied.lost, copied.records) == ([], [], len(more))
         await delete_topics(settings)
         restored = await restore(tmp_path, **settings)
         assert (restored.records, restored.left_out) == (2 * len(VALUES) + len(more), [])

@@ -838,7 +838,7 @@ def test_kip_345_a_replaced_static_member_gets_an_error() -> None:
     run(body, partitions=1)
 
 
-def test_an_error_that_no_retry_mends_comes_out_of_poll_and_the_next_poll_tries_again() -> None:
+def test_an_error_that_no_retry_fixes_comes_out_of_poll_and_the_next_poll_tries_again() -> None:
     async def body(world: World) -> None:
         world.groups.faults.append(GroupFault("JoinGroup", ErrorCode.GROUP_MAX_SIZE_REACHED))
         consumer = await world.consumer("orders")

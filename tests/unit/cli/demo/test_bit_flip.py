@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.keyed_logs import keyed_batch
-from klamm.cli.demo.bit_flip import flip_bit
+from klamm.cli.demo.faults import flip_bit
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import crc_is_right
 

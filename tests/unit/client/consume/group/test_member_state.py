@@ -205,7 +205,7 @@ def test_a_fenced_static_member_is_out_for_good() -> None:
     assert machine.leave("closes") == []
 
 
-def test_an_error_that_no_retry_mends_is_for_the_user() -> None:
+def test_an_error_that_no_retry_fixes_is_for_the_user() -> None:
     machine = membership()
     machine.join(0)
     attempt = attempt_of(machine.prepared(lost=False))

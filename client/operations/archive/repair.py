@@ -1,4 +1,4 @@
-"""Mends the damaged files of a backup with the records that the cluster still has."""
+"""Repairs the damaged files of a backup with the records that the cluster still has."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
 """Yields all committed records from the first offset to the second. :raises KafkaError: it cannot get all"""
 
 
-async def mend(
+async def repair(
     archive: Archive,
     known: ArchivedTopic,
     topic: TopicInfo,
@@ -23,14 +23,14 @@ async def mend(
     read: Read,
     save: Callable[[ArchivedTopic], None],
 ) -> tuple[list[Damage], list[Damage]]:
-    """Replaces each damaged file of the partitions that have a leader. Returns what is mended, and what is lost.
+    """Replaces each damaged file of the partitions that have a leader. Returns what is repaired, and what is lost.
 
     `save` writes the topic to the manifest. A loss is saved before its file is replaced: afterwards nothing else would
     show it. Such a file is kept under another name, for whoever can get more out of it.
 
     :raises KafkaError: the cluster does not send the records; the file stays as it is
     """
-    mended: list[Damage] = []
+    repaired: list[Damage] = []
     lost: list[Damage] = []
     for number in (each.partition for each in topic.partitions if each.leader is not None):
         partition, files = TopicPartition(topic.name, number), archive.partition_of(known, number)
@@ -53,7 +53,7 @@ async def mend(
                         async for record in read(partition, begin, until):
                             writer.add(record)
                             count += 1
-                        mended.append(Damage(number, path.name, begin, until))
+                        repaired.append(Damage(number, path.name, begin, until))
                     has_gaps = has_gaps or count < until - begin
                     lost_here += [Damage(number, path.name, a, b) for a, b in ((first, begin), (until, end)) if a < b]
                 is_compacted = "compact" in known.lifetime.get("cleanup.policy", "")
@@ -66,4 +66,4 @@ async def mend(
                 if lost_here:
                     files.keep_damaged(path, data)
             lost += lost_here
-    return mended, lost
+    return repaired, lost
