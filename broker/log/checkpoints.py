@@ -106,10 +106,12 @@ def _read_lines(file_system: FileSystem, path: str, line: re.Pattern[str]) -> li
         raise CorruptFileError(f"{path} is not text") from error
     head = _HEAD.match(text)
     if head is None or not text.endswith("\n"):
-        raise CorruptFileError(f"{path} does not begin with its version and count, or does not end with a whole line")
+        raise CorruptFileError(
+            f"{path} does not begin with its version and count, or does not end with a complete line"
+        )
     rows, count = line.findall(text, head.end()), text.count("\n", head.end())
     if not len(rows) == count == int(head[1]):
-        raise CorruptFileError(f"{path} says {head[1]} entries and holds {count}, or one is not whole")
+        raise CorruptFileError(f"{path} says {head[1]} entries and holds {count}, or one is incomplete")
     return rows
 
 

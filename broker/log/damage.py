@@ -30,7 +30,7 @@ from .recovery.wrong_segment import LogKnowledge, begins_as_another, believable_
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
-from .segments.segment_scan import SegmentScan, WholeBatch
+from .segments.segment_scan import IntactBatch, SegmentScan
 
 logger = logging.getLogger(__name__)
 
@@ -140,11 +140,11 @@ class LogDamage:
 
     # -- finding
 
-    def examine(self, offset: int, span_bytes: int = 0) -> WholeBatch | None:
+    def examine(self, offset: int, span_bytes: int = 0) -> IntactBatch | None:
         """Checks the batches that lead to `offset` and those in `span_bytes` after it, and records their damage.
 
-        Returns the first whole batch of that segment which does not end before `offset`, if there is one. A range that
-        proves whole is forgotten.
+        Returns the first intact batch of that segment which does not end before `offset`, if there is one. A range that
+        proves intact is forgotten.
 
         :raises OSError: the file cannot be read for another reason than damage.
         """
@@ -152,7 +152,7 @@ class LogDamage:
         self.check_identity(segment)
         begin, first_offset = segment.anchor(offset)
         scan = self.scan(segment)
-        found: WholeBatch | None = None
+        found: IntactBatch | None = None
         ranges: list[DamagedRange] = []
         end = _ANYWHERE
         for item in scan.run(begin, first_offset):
@@ -300,7 +300,7 @@ class LogDamage:
             self.save()
             self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
 
-    def state_is_whole(self) -> None:
+    def state_was_rebuilt(self) -> None:
         """Notes that the state was rebuilt and is on disk, or that the log was emptied."""
         self.producers_unknown_from = self.aborts_unknown = None
         self.save_if_possible()

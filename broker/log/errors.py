@@ -32,7 +32,7 @@ class LogCorruptError(KafkaStorageError):
 
 
 class UnrepairableError(LogCorruptError):
-    """No replica has a whole copy. Consumers get CORRUPT_MESSAGE, which they report instead of trying again."""
+    """No replica has an intact copy. Consumers get CORRUPT_MESSAGE, which they report instead of trying again."""
 
     error_code = ErrorCode.CORRUPT_MESSAGE
 

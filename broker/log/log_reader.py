@@ -1,4 +1,4 @@
-"""Reads a log: finds an offset or a timestamp, and returns whole, checked batches.
+"""Reads a log: finds an offset or a timestamp, and returns complete, checked batches.
 
 The usual way trusts the index and the headers on the way, and checks the batches that it returns. Whenever something
 does not fit, and before a gap is passed, `LogDamage.examine` decides whether there is damage (rule 39).
@@ -125,7 +125,7 @@ class LogReader:
             base_offset = offset
         else:
             segment, position, base_offset = self.locate(offset)
-        size_left = (segment.whole_until(position) if segment.damage else segment.size) - position
+        size_left = (segment.intact_until(position) if segment.damage else segment.size) - position
         data = segment.pread(position, min(max(max_bytes, 0), size_left))
 
         def trim() -> Trimmed:
@@ -191,7 +191,7 @@ class LogReader:
         if end == segment.size:
             if trimmed.next_offset != self._damage.end_of(segment):
                 return True
-        elif end != segment.whole_until(position):
+        elif end != segment.intact_until(position):
             following = data[trimmed.end : trimmed.end + 8]
             if len(following) < 8:
                 following = segment.pread(end, 8)
@@ -233,13 +233,13 @@ class LogReader:
         segment = self._segments.containing(offset)
         self.load_indexes(segment)  # both are truncated with the file, and that must not fail half-way
         self._locate_in(segment, offset)  # rebuilds an index that is wrong there
-        whole = self._damage.examine(offset)
+        intact = self._damage.examine(offset)
         damaged = self._damage.at(offset)
         if damaged is not None:
             return segment, damaged.position if offset == damaged.first_offset else damaged.end_position, offset
-        if whole is None:
+        if intact is None:
             return segment, segment.size, offset
-        return segment, whole.position, whole.header.base_offset
+        return segment, intact.position, intact.header.base_offset
 
     def _locate_in(self, segment: Segment, offset: int) -> tuple[int, int] | None:
         """The result means nothing if `offset` is in a damaged range afterwards."""
@@ -256,12 +256,12 @@ class LogReader:
                 raise
             span_bytes = _EXAMINED_BYTES
         known = segment.damage
-        whole = self._damage.examine(offset, span_bytes)
+        intact = self._damage.examine(offset, span_bytes)
         if span_bytes:
             self.load_indexes(segment)
         elif index_error and segment.damage == known:
             self.rebuild_indexes(segment, index_error)
-        return None if whole is None else (whole.position, whole.header.base_offset)
+        return None if intact is None else (intact.position, intact.header.base_offset)
 
     def load_indexes(self, segment: Segment) -> None:
         """Loads both indexes, and rebuilds them if a file was damaged after the last check.

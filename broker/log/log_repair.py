@@ -1,4 +1,4 @@
-"""Puts whole batches in place of the front of a damaged range, so that no crash loses what the log has (rule 39).
+"""Puts intact batches in place of the front of a damaged range, so that no crash loses what the log has (rule 39).
 
     the range                             what is done                      after a crash in between
     has room for the same bytes           they are written over it          it is still damaged
@@ -366,7 +366,7 @@ class LogRepair:
     # -- what depends on the batches
 
     def state_span(self) -> tuple[int, int]:
-        """Returns the offsets that `rebuild_state` reads. They must be whole."""
+        """Returns the offsets that `rebuild_state` reads. They must be intact."""
         log, damage = self._log, self._log.damage
         first, end = damage.aborts_unknown or (log.log_end_offset, 0)
         if damage.producers_unknown_from is not None:
@@ -402,7 +402,7 @@ class LogRepair:
             log.storage.file_system.sync_folder(log.directory)  # incomplete snapshots must not come back
         except (OSError, CorruptFileError) as error:
             raise log.storage.error("the state of the producers cannot be rebuilt", error) from error
-        damage.state_is_whole()
+        damage.state_was_rebuilt()
         logger.info("log_state_rebuilt partition=%s first_offset=%d", log.topic_partition, first)
 
 

@@ -16,7 +16,7 @@ from .damage import LogDamage
 from .log_storage import LogStorage
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
-from .segments.segment_scan import SegmentScan, WholeBatch
+from .segments.segment_scan import IntactBatch, SegmentScan
 
 logger = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class LostFiles:
         return True
 
     def is_put_back(self, segment: Segment, *, gaps: bool) -> bool:
-        """True if the open file of this segment is damaged, and a whole copy has taken its name. `gaps`: the log was
+        """True if the open file of this segment is damaged, and an intact copy has taken its name. `gaps`: the log was
         compacted. Reads the copy; while nothing changes the log, it may be called in a thread.
 
         :raises OSError: the disk failed.
@@ -82,7 +82,7 @@ class LostFiles:
                 gaps=gaps,
             )
             begins_alike = not segment.first_batch or scan.read(0, HEADER_SIZE) == segment.first_batch
-            return begins_alike and all(isinstance(each, WholeBatch) for each in scan.run())
+            return begins_alike and all(isinstance(each, IntactBatch) for each in scan.run())
         finally:
             file_system.close(descriptor)
 

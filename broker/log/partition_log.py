@@ -315,7 +315,8 @@ class PartitionLog:
 
         :raises CorruptRecordError: a batch fails its checks, or does not begin where the log ends; nothing was
         appended.
-        :raises KafkaStorageError: the disk failed; a part of the batches may have been appended, each of them whole.
+        :raises KafkaStorageError: the disk failed; a part of the batches may have been appended, each of them
+            completely.
         """
         if self.storage.failure is not None:
             raise self.storage.failed()
@@ -489,7 +490,8 @@ class PartitionLog:
         min_one_batch: bool = True,
         large_bytes_max: int | None = None,
     ) -> Buffer:
-        """Returns whole batches, beginning with the one that holds `offset`: about `max_bytes`, all below `end_offset`.
+        """Returns complete batches, beginning with the one that holds `offset`: about `max_bytes`, all below
+        `end_offset`.
 
         Every batch is checked, so a flipped bit on disk is never served. The first batch is returned even if it is
         larger than `max_bytes`, unless `min_one_batch` is false. Returns b"" if `offset` is at or past `end_offset`.
@@ -498,7 +500,7 @@ class PartitionLog:
 
         :raises LargeBatchError: the first batch is a large one, and exceeds both `max_bytes` and `large_bytes_max`.
         :raises OffsetOutOfRangeError: `offset` is below the log start or past the log end.
-        :raises LogCorruptError: `offset` is in a damaged range. (Whole batches before one are returned.)
+        :raises LogCorruptError: `offset` is in a damaged range. (Intact batches before one are returned.)
         :raises KafkaStorageError: the disk failed.
         """
         if not self.log_start_offset <= offset <= self.log_end_offset:
@@ -582,7 +584,7 @@ class PartitionLog:
             self.cleaned_by = offset
             self.cleaned_by_epoch = epoch
 
-    def is_whole_below(self, offset: Offset) -> bool:
+    def is_complete_below(self, offset: Offset) -> bool:
         """False if records below `offset` may be missing because records at or after it replaced them.
 
         False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
@@ -617,9 +619,9 @@ class PartitionLog:
         if self._gaps.allowed and self.damage.at(base_offset - 1) is None:
             # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
-        vouched_for, log_start_offset = self._flusher.recovery_point, self.log_start_offset
+        synced_to, log_start_offset = self._flusher.recovery_point, self.log_start_offset
         take_back = self._flusher.truncated_to(end_offset)
-        if end_offset < max(vouched_for, log_start_offset):
+        if end_offset < max(synced_to, log_start_offset):
             # This must happen before the files change. A power cut may leave half of the change, and recovery does not
             # examine anything below the recovery point.
             self.log_start_offset = min(log_start_offset, end_offset)
@@ -705,7 +707,7 @@ class PartitionLog:
         self._lower_checkpoints()  # a full disk has space now; this must succeed before anything is copied
         self.producer_states.clear(offset)
         self._epochs.clear()
-        self.damage.state_is_whole()
+        self.damage.state_was_rebuilt()
         self._gaps.log_was_emptied()
         self.removal_marks.limit_to(0)
         self.presumed_id.clear()

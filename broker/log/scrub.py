@@ -19,7 +19,7 @@ from ...transport.shielding import to_the_end
 from .epoch_cache import EpochCache
 from .partition_log import PartitionLog
 from .segments.segment import Segment
-from .segments.segment_scan import DamagedRange, SegmentScan, WholeBatch
+from .segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
 
 logger = logging.getLogger(__name__)
 
@@ -149,7 +149,7 @@ def _pread(file_system: FileSystem, segment: Segment, is_cold: bool, position: i
         file_system.close(descriptor)
 
 
-def _check_some(items: Iterator[WholeBatch | DamagedRange], begin: int, indexed: dict[int, int]) -> _Checked:
+def _check_some(items: Iterator[IntactBatch | DamagedRange], begin: int, indexed: dict[int, int]) -> _Checked:
     position, next_offset, count, is_index_wrong, is_last = begin, 0, 0, False, True
     suspects: list[DamagedRange] = []
     for item in items:

@@ -192,7 +192,7 @@ class ReplicaGuard:
             now_ms=own_wall_ms(replica.host.clock),
             accepted_due_ms=log.start_mark.due_ms,
             first_batch_offset=partial(first_batch_offset, log),
-            starts_over=not (replica.electable or log.is_whole_below(action.offset)),
+            starts_over=not (replica.electable or log.is_complete_below(action.offset)),
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
             was_disputed=self._is_disputed or log.presumed_id.is_set,

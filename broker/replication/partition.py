@@ -472,7 +472,7 @@ class Partition:
             # An electable replica holds every committed record, so it must never truncate one, and compaction here has
             # not relied on the records that are now truncated. It may be elected before it has copied the log again, so
             # it keeps the rest.
-            if self.electable or self.log.is_whole_below(action.offset):
+            if self.electable or self.log.is_complete_below(action.offset):
                 if action.offset == response.log_start_offset:
                     self._hide_below(action.offset)
                 self._truncate_to(action.offset)

@@ -72,8 +72,8 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     # A batch has only one horizon. If it holds a tombstone past the end of this compaction, the batch gets its horizon
     # from a later one: the time of a tombstone must not begin while the records that it deletes are still there.
     new_horizon = None
-    looked_at_whole = header.last_offset < rules.offsets.end_offset
-    if has_tombstones and looked_at_whole and not header.attributes & DELETE_HORIZON_FLAG and rules.is_time_confirmed:
+    is_fully_mapped = header.last_offset < rules.offsets.end_offset
+    if has_tombstones and is_fully_mapped and not header.attributes & DELETE_HORIZON_FLAG and rules.is_time_confirmed:
         new_horizon = rules.now_ms + rules.delete_retention_ms
     if kept_count:
         if kept_count == count and new_horizon is None:

@@ -6,7 +6,8 @@ does not keep the others waiting forever.
 
 A compaction runs from the front of the log to the end of the dirty part, or until the map of keys is full. Each group
 of segments that is merged into one is swapped in separately, so a crash repeats work but loses none. A damaged log
-waits for its repair. One whose whole batches cannot be decoded is left alone until the next start, and is still served.
+waits for its repair. One whose intact batches cannot be decoded is left alone until the next start, and is still
+served.
 """
 
 from __future__ import annotations

@@ -87,7 +87,9 @@ class LogDirs:
         used = [manager for manager in managers if len(manager.logs) or not manager.is_new] or managers
         is_known = not self.has_several or not any(manager.is_new for manager in used)
         self.previous_broker_epoch: Final = _common([each.previous_broker_epoch for each in used]) if is_known else None
-        """See `LogManager`. The directories vouch only together: one that was away has an older marker (rule 19)."""
+        """See `LogManager`. A stop is clean only if all directories agree, because one that was away has an older
+        marker (rule 19).
+        """
         # A process may be killed when it has closed some of them.
         marked = _common([each.marked_broker_epoch for each in used]) if is_known else None
         self.killed_broker_epoch: Final = marked if self.previous_broker_epoch is None else None
@@ -279,8 +281,8 @@ class LogDirs:
             self._probes[manager].hurry()
 
     def _fail(self, manager: LogManager, reason: str) -> None:
-        for other in self.managers:  # the failed disk may keep a marker that vouches for it
-            other.run_marker.vouch_for_nothing()
+        for other in self.managers:  # the failed disk may keep a marker that calls its logs complete
+            other.run_marker.revoke()
         manager.fail(reason)
         for tell in self.on_failure:
             tell(manager.folder)

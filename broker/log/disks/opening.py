@@ -125,9 +125,9 @@ def _rank(rival: _Rival, other: _Rival, replaced: ReplacedLogs) -> tuple[int, ..
     is_outdated = replaced.is_outdated(rival.manager, rival.key)
     if rival.position != other.position or is_outdated != replaced.is_outdated(other.manager, other.key):
         return _contains(log, other.log), not is_outdated, rival.position
-    is_whole = rival.is_named and log.topic_partition not in rival.manager.short_logs and not log.damage
+    is_intact = rival.is_named and log.topic_partition not in rival.manager.short_logs and not log.damage
     epoch = log.epoch_cache.latest_epoch or 0
-    return is_whole, _contains(log, other.log), rival.is_named, epoch, log.log_end_offset
+    return is_intact, _contains(log, other.log), rival.is_named, epoch, log.log_end_offset
 
 
 def _contains(log: PartitionLog, other: PartitionLog) -> bool:

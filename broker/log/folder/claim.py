@@ -136,7 +136,7 @@ class FolderClaim:
             write_meta_properties(self._file_system, self.folder, self._properties.encode().encode())
             self._on_disk, self._to_restore = self._properties, None
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Replaces a damaged `meta.properties` or its copy. On a full disk, the next start tries again.
 
         :raises OSError: the disk failed

@@ -56,7 +56,7 @@ def _is_as_written(batch: RecordBatchHeader) -> bool:
 def _batch_at(
     file_system: FileSystem, directory: str, segment: int, offset: int
 ) -> tuple[RecordBatchHeader | None, RecordBatchHeader | None]:
-    """Returns the batch before this offset in the segment, and the whole batch that begins there."""
+    """Returns the batch before this offset in the segment, and the intact batch that begins there."""
     path = f"{directory}/{file_name(segment, LOG_SUFFIX)}"
     size = status.size if (status := file_system.status(path)) else 0
     position, previous = _position_before(file_system, directory, segment, offset), None
@@ -67,7 +67,7 @@ def _batch_at(
             header = parse_header(data)
             if header.base_offset >= offset or header.size_bytes < HEADER_SIZE:
                 scan = SegmentScan(read, size, base_offset=segment, end_offset=None, gaps=True)
-                return previous, header if header.base_offset == offset and scan.is_whole(position, offset) else None
+                return previous, header if header.base_offset == offset and scan.is_intact(position, offset) else None
             position, previous = position + header.size_bytes, header
         return previous, None
     finally:

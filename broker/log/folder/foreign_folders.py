@@ -1,6 +1,6 @@
 """Finds folders that hold the log of another partition, because somebody has copied or renamed them (rule 40).
 
-Their batches are whole, so no later check would notice, and the longest log would win the next election. They are set
+Their batches are intact, so no later check would notice, and the longest log would win the next election. They are set
 aside, and the replicas of their names count as lost.
 
     evidence                                                          when it is there

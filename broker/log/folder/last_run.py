@@ -5,7 +5,7 @@ has it, without a checksum, the log's epoch checkpoint must confirm it. That is 
 is not synced then. If it does not confirm the start:
 
     `klamm-checkpoint`      the epochs begin earlier      the epochs are lost, or the power was off
-    is whole                the start is not believed     the start is not believed: it was never acknowledged
+    is intact                the start is not believed     the start is not believed: it was never acknowledged
     is damaged              the start is not believed     the start is in doubt
     is missing              the start is in doubt         the start is believed, as an older version would
 

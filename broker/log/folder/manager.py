@@ -3,7 +3,7 @@
 A start first makes sure that the folder is this broker's (claim.py). Then it reads and removes two markers: that of a
 clean stop, and that of the last run. It recovers every log, and restores the marker of the run if nothing is missing. A
 clean stop closes every log, writes the checkpoints, and writes its marker last. So wherever either is interrupted, the
-next start finds a marker only if the data it vouches for is there.
+next start finds a marker only if the data that it describes is there.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ class LogManager:
             claim.take()
             if not is_claimed:
                 claim.mark(cluster_id)
-            claim.mend()
+            claim.repair()
             previous_broker_epoch = read_clean_shutdown(file_system, folder)
             run_marker = RunMarker(file_system, folder)
             marked = run_marker.read()
@@ -266,7 +266,7 @@ class LogManager:
         """
         logger.error("log_directory_failed folder=%s error=%s", self._folder, reason)
         self.failure, self.claim.has_failed = reason, True
-        self.run_marker.vouch_for_nothing()
+        self.run_marker.revoke()
         for log in self.logs.values():
             log.storage.is_offline = True
             if log.failure is None:
@@ -368,7 +368,7 @@ class LogManager:
             self.checkpointer.write()  # before that of `source` forgets the log
         except OSError as error:
             logger.error("log_move_not_synced partition=%s error=%s", name, error)
-            self.run_marker.vouch_for_nothing()
+            self.run_marker.revoke()
 
     def _take_back(self, log: PartitionLog, directory: str, copy: str) -> None:
         try:
@@ -412,7 +412,7 @@ class LogManager:
 
     def _log_failed(self, topic_partition: TopicPartition) -> None:
         if self.failure is None:
-            self.run_marker.vouch_for_nothing()
+            self.run_marker.revoke()
         if self._on_log_failure is not None:
             # Not at once, so that the caller of the failed operation gets its error first.
             asyncio.get_running_loop().call_soon(self._report_failure, topic_partition)
@@ -725,7 +725,7 @@ class LogManager:
             all_closed = all(list(executor.map(close, self.logs.values())))
         self.claim.restore()
         if not all_closed:
-            self.run_marker.vouch_for_nothing()
+            self.run_marker.revoke()
         try:
             self.checkpointer.files.verify()
             self.checkpointer.write()

@@ -3,7 +3,7 @@
 Kafka cannot tell a killed process from a machine that lost power: neither leaves a clean-shutdown marker, so it
 distrusts the logs in both cases (KIP-966). But kill -9 takes nothing from a log, because the kernel has everything that
 was written. The system's boot id tells the two apart: if it is the same as when the broker registered, the machine was
-not off, and the log is whole.
+not off, and the log is intact.
 
 A copy of the folder that was made while the broker ran has the marker too, but not the later records. So the marker
 names the lock file by its inode and the time of its last change, which a copy does not keep (rule 40).
@@ -37,7 +37,7 @@ _OLDER_KEYS: Final = frozenset({"version", "brokerEpoch", "bootId"})
 class MarkedRun(NamedTuple):
     """What the marker says of the last process."""
 
-    broker_epoch: BrokerEpoch | None = None  # None: it does not vouch for the logs
+    broker_epoch: BrokerEpoch | None = None  # None: the logs may be incomplete
     kept_power: bool = False  # the machine has not been off since
     is_older_version: bool = False  # it knew neither summaries nor the checked checkpoint
 
@@ -49,9 +49,10 @@ class RunMarker:
         self._file_system = file_system
         self._path = f"{folder}/{RUN_MARKER}"
         self._lock_path = f"{folder}/{LOCK}"
-        # Held from the check of `may_vouch` until the marker is written, so that it cannot reappear after its removal.
+        # Held from the check of `may_be_written` until the marker is written, so that it cannot reappear after its
+        # removal.
         self._lock = threading.Lock()
-        self.may_vouch = True
+        self.may_be_written = True
         """False once a log of this process has failed. Then only recovery can tell what is left."""
 
     def read(self) -> MarkedRun:
@@ -79,7 +80,7 @@ class RunMarker:
         boot_id = self._file_system.boot_id()
         content = {"version": _VERSION, "brokerEpoch": broker_epoch, "bootId": boot_id}
         with self._lock:
-            if not self.may_vouch or boot_id is None:
+            if not self.may_be_written or boot_id is None:
                 self._remove()
                 return
             try:
@@ -90,9 +91,9 @@ class RunMarker:
                 logger.error("run_marker_not_written path=%s epoch=%d error=%s", self._path, broker_epoch, error)
                 self._remove()
 
-    def vouch_for_nothing(self) -> None:
+    def revoke(self) -> None:
         """Removes the marker for good, because a log has failed and nobody knows how much of it is on disk."""
-        self.may_vouch = False
+        self.may_be_written = False
         self.remove()
 
     def remove(self) -> None:
@@ -115,4 +116,4 @@ class RunMarker:
             finally:
                 self._file_system.close(descriptor)
         except OSError as error:
-            logger.error("run_marker_still_vouches path=%s error=%s", self._path, error)
+            logger.error("run_marker_still_valid path=%s error=%s", self._path, error)

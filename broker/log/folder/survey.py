@@ -22,7 +22,7 @@ from ..errors import CorruptFileError
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
 from ..producers.producer_state import ProducerStates
 from ..segments.segment import LOG_SUFFIX
-from ..segments.segment_scan import SegmentScan, WholeBatch
+from ..segments.segment_scan import IntactBatch, SegmentScan
 from .epoch_starts import epoch_starts
 from .names import is_partition_folder
 
@@ -82,7 +82,7 @@ def _numbers(
 
 
 def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[RecordBatchHeader]:
-    """Those of all whole batches, also after damage."""
+    """Those of all intact batches, also after damage."""
     descriptor = file_system.open(path, read_only=True)
     try:
         scan = SegmentScan(
@@ -92,6 +92,6 @@ def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[R
             end_offset=None,
             gaps=True,
         )
-        yield from (each.header for each in scan.run() if isinstance(each, WholeBatch))
+        yield from (each.header for each in scan.run() if isinstance(each, IntactBatch))
     finally:
         file_system.close(descriptor)

@@ -23,7 +23,7 @@ from ..errors import CorruptFileError
 from ..offset_gaps import lacks_records
 from ..segments.segment import DELETED_SUFFIX, Segment, file_name
 from ..segments.segment_list import SegmentList
-from ..segments.segment_scan import DamagedRange, SegmentScan, WholeBatch
+from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
 
@@ -183,7 +183,9 @@ class ProducerSnapshots:
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
             self.due_in = _DISTANCE_BYTES if expected == begin else 0
             is_checked = segment.base_offset in checked
-            for position, header in segment.headers(start) if is_checked else self._whole(segment, start, begin, end):
+            for position, header in (
+                segment.headers(start) if is_checked else self._intact_batches(segment, start, begin, end)
+            ):
                 if header.base_offset < states.end_offset:
                     continue
                 if self.due_in <= 0 and segment is segments.active:
@@ -203,7 +205,7 @@ class ProducerSnapshots:
         states.end_offset = end_offset
         return states
 
-    def _whole(self, segment: Segment, position: int, begin: int, end_offset: int) -> Iterator[WholeBatch]:
+    def _intact_batches(self, segment: Segment, position: int, begin: int, end_offset: int) -> Iterator[IntactBatch]:
         for item in _scan(segment, end_offset).run(position):
             if not isinstance(item, DamagedRange):
                 yield item
@@ -220,7 +222,7 @@ class ProducerSnapshots:
             if segment.base_offset > base_offset:
                 break
             scan = _scan(segment, None)
-            for position, header in (each for each in scan.run() if isinstance(each, WholeBatch)):
+            for position, header in (each for each in scan.run() if isinstance(each, IntactBatch)):
                 if header.producer_id >= 0 and header.base_offset >= states.end_offset:
                     aborted = replay_batch(states, scan.read, position, header)
                     if aborted is not None and segment.base_offset == base_offset:

@@ -152,7 +152,7 @@ def epochs_of(
 
     Otherwise an epoch begins where the batch before its first one ends: see `PartitionLog.append_as_follower`. After
     damage that is a guess, and the only safe one. Whole epochs may be hidden there, so a batch of the epoch before may
-    never have been committed, and a repair must not take it. But it may be the only whole copy too, so a leader
+    never have been committed, and a repair must not take it. But it may be the only intact copy too, so a leader
     truncates no follower to a damaged offset.
     """
     cache, headers = EpochCache(), {each.after: each for each in damaged}

@@ -4,9 +4,9 @@ A segment is taken on trust if it was synced, and its summary fits its files (`s
 other one is read batch by batch, and its small files are rebuilt (rule 40). What is wrong in it is one of two things:
 
     where                                                           what it is            what happens
-    whole batches or segments follow, and no power cut explains it  a damaged range       it is repaired (rule 39)
+    intact batches or segments follow, and no power cut explains it  a damaged range       it is repaired (rule 39)
     a power cut explains it, but committed batches follow           a damaged range       it is repaired (rule 39)
-    nothing whole follows, or it was not synced before a power cut  the end of the log    the log is cut (rule 18)
+    nothing intact follows, or it was not synced before a power cut  the end of the log    the log is cut (rule 18)
 
 A log that was cut may be short, so the broker does not vouch for its logs (rule 19). What is cut off is set aside,
 unless it is only a half-written batch.
@@ -57,7 +57,7 @@ from ..segments.segment import (
     offset_named,
 )
 from ..segments.segment_list import SegmentList
-from ..segments.segment_scan import WholeBatch
+from ..segments.segment_scan import IntactBatch
 from ..segments.segment_summary import SegmentSummary, read_summary
 from ..segments.segment_swap import complete_swaps
 from ..start_mark import StartMark
@@ -455,8 +455,8 @@ class _Loader:
         damaged = [run for found in self._scanned.values() for run in found.damaged_runs]
         epochs = decide_epochs(self._runs, self._checkpoint, latest, self._unsynced_from, committed, damaged)
         if (run := epochs.cut) is not None:
-            whole_to = max([self._start, *(each.end_offset for each in self._runs[: self._runs.index(run)])])
-            tail = next((each for each in self._damage_after(whole_to) if each.end_offset <= run.base_offset), None)
+            intact_to = max([self._start, *(each.end_offset for each in self._runs[: self._runs.index(run)])])
+            tail = next((each for each in self._damage_after(intact_to) if each.end_offset <= run.base_offset), None)
         if run is not None and tail is None:
             self._cut(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
         elif tail is not None:
@@ -513,18 +513,18 @@ class _Loader:
             self._shorten(f"{segment.path} was not its own segment")
 
     def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
-        """Returns damage that no whole batch follows, unless it is known how far the log went, and in which epochs.
+        """Returns damage that no intact batch follows, unless it is known how far the log went, and in which epochs.
         The name of an empty file proves neither, and a log that only seems long must not win an election (rule 37).
         """
-        whole_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
+        intact_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
         end_offset = self._end_offset if tail is None else tail.first_offset
-        if end_offset <= whole_to:
+        if end_offset <= intact_to:
             return None
         latest, last = self._last_run.latest_epoch, None if self._checkpoint is None else self._checkpoint.latest_epoch
         has_epochs = last is not None and (latest is None or latest.start_offset >= end_offset or latest.epoch <= last)
         if has_epochs and end_offset <= self._reached:
-            return next((each for each in self._damage_after(whole_to) if self._is_from_power_cut(each)), None)
-        return next(self._damage_after(whole_to), None)
+            return next((each for each in self._damage_after(intact_to) if self._is_from_power_cut(each)), None)
+        return next(self._damage_after(intact_to), None)
 
     def _damage_after(self, offset: int) -> Iterator[DamagedRange]:
         return (each for found in self._scanned.values() for each in found.ranges if each.end_offset > offset)
@@ -585,7 +585,7 @@ class _Loader:
 
     def _ends_log(self, segment: Segment, damage: DamagedRange) -> bool:
         """True if the log must be cut here, and False for damage inside it."""
-        if damage.first_offset == damage.end_offset:  # nothing whole follows, or these bytes stand for no offset
+        if damage.first_offset == damage.end_offset:  # nothing intact follows, or these bytes stand for no offset
             return segment is self._segments[-1] or self._is_unsynced(damage)
         committed = self._last_run.committed
         return committed is not None and damage.end_offset >= committed and self._is_from_power_cut(damage)
@@ -764,7 +764,7 @@ class _Loader:
             if segment.base_offset < known_from and segment.base_offset not in self._scanned:
                 after = segment.base_offset
                 items = self._recovery.scan_of(segment, None).run()
-                for header in (each.header for each in items if isinstance(each, WholeBatch)):
+                for header in (each.header for each in items if isinstance(each, IntactBatch)):
                     if header.base_offset >= known_from:
                         break
                     epoch = header.partition_leader_epoch

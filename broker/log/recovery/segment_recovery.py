@@ -17,7 +17,7 @@ from ..producers.open_transactions import AbortMarker
 from ..producers.producer_snapshots import ProducerSnapshots, replay_batch
 from ..producers.producer_state import ProducerStates
 from ..segments.segment import Segment
-from ..segments.segment_scan import DamagedRange, SegmentScan, WholeBatch, is_damage
+from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan, is_damage
 from .epoch_recovery import EpochRun
 
 _NEVER: Final = 2**63
@@ -27,7 +27,7 @@ _NEVER: Final = 2**63
 class ScannedSegment:
     """What was found in one segment."""
 
-    end_offset: int  # of its last whole batch
+    end_offset: int  # of its last intact batch
     record_count: int = 0
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
@@ -48,14 +48,14 @@ def restore_gaps(
     if not any(_was_compacted(segment, end) for segment, end in bounds if segment.base_offset in suspects):
         return
     for segment, end_offset in reversed(bounds):
-        whole = (each.header for each in _scan_with_gaps(segment, end_offset) if isinstance(each, WholeBatch))
+        whole = (each.header for each in _scan_with_gaps(segment, end_offset) if isinstance(each, IntactBatch))
         if last := deque(whole, maxlen=1):
             gaps.allow(last[0].next_offset, last[0].partition_leader_epoch)
             return
 
 
 def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
-    """True if a batch has lost records, or there is a gap that no damage explains: whole batches, or the segment's
+    """True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the segment's
     bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were given up.
     """
     expected, follows_gap = segment.base_offset, False
@@ -69,7 +69,7 @@ def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
     return follows_gap and expected == end_offset
 
 
-def _scan_with_gaps(segment: Segment, end_offset: int | None) -> Iterator[WholeBatch | DamagedRange]:
+def _scan_with_gaps(segment: Segment, end_offset: int | None) -> Iterator[IntactBatch | DamagedRange]:
     base_offset = segment.base_offset
     return SegmentScan(segment.pread, segment.size, base_offset=base_offset, end_offset=end_offset, gaps=True).run()
 
@@ -245,7 +245,7 @@ class SegmentRecovery:
         begin = expected = states.end_offset
         scan = self.scan_of(segment, end_offset)
         for each in scan.run():
-            if not isinstance(each, WholeBatch):
+            if not isinstance(each, IntactBatch):
                 if each.end_offset > begin and self._hides_records(each):
                     yield max(each.first_offset, begin)
             elif each.header.base_offset >= begin:

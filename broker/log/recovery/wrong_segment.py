@@ -1,4 +1,4 @@
-"""Notices a segment file whose batches are whole, but are not those that its summary describes (rule 40).
+"""Notices a segment file whose batches are intact, but are not those that its summary describes (rule 40).
 
 It has come from another partition, or it is an older version of a compacted segment: that has records which compaction
 would not look at again, and would outlast their tombstones. No check of a batch can find either. The file is set
@@ -37,7 +37,7 @@ from ..offset_gaps import OffsetGaps
 from ..segments.bit_flip import is_same_crc
 from ..segments.offset_index import OffsetIndex
 from ..segments.segment import LOG_SUFFIX, Segment, file_name
-from ..segments.segment_scan import SegmentScan, WholeBatch
+from ..segments.segment_scan import IntactBatch, SegmentScan
 from ..segments.segment_summary import NOT_COUNTED, SegmentSummary
 
 logger = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class _Content:
     at_last: RecordBatchHeader | None = None
     record_count: int = 0
     has_horizon: bool = False
-    is_whole: bool = True
+    is_intact: bool = True
 
 
 def first_header(segment: Segment) -> RecordBatchHeader | None:
@@ -103,12 +103,12 @@ def learn_first_batch(segment: Segment) -> None:
     """Call this when the loader has checked the file and recorded its damage. :raises OSError: the disk failed."""
     if segment.summary is not None:
         segment.first_batch = segment.summary.first_batch
-    elif segment.size and segment.whole_until(-1):
+    elif segment.size and segment.intact_until(-1):
         segment.first_batch = segment.pread_if_possible(0, HEADER_SIZE)
 
 
 def begins_as_another(segment: Segment, gaps: OffsetGaps) -> bool:
-    """True if the file begins with a whole batch that is not the segment's first one, and no stray write explains it.
+    """True if the file begins with an intact batch that is not the segment's first one, and no stray write explains it.
 
     :raises OSError: the disk failed.
     """
@@ -138,7 +138,7 @@ def believable_bytes(
     if size in (0, summary.size) or not is_compacted or _ends_differently(summary, known):
         return size
     found = _read(segment, size, summary)
-    if not found.is_whole or segment.pread_if_possible(size, 1):  # damage; or somebody is still writing the file
+    if not found.is_intact or segment.pread_if_possible(size, 1):  # damage; or somebody is still writing the file
         return size
     if found.end_offset < summary.end_offset:
         return _confirmed_bytes(file_system, segment, size, summary)
@@ -158,12 +158,12 @@ def is_outdated(segment: Segment, summary: SegmentSummary, epochs: EpochCache | 
 
 
 def _other_first_batch(segment: Segment, noted: bytes, size: int) -> RecordBatchHeader | None:
-    """Returns the first batch of the file, if it is whole and not the one with the header `noted`."""
+    """Returns the first batch of the file, if it is intact and not the one with the header `noted`."""
     header = first_header(segment)
     if header is None or _has_same_crc(header, parse_header(noted)):
         return None
     scan = SegmentScan(segment.pread, size, base_offset=header.base_offset, end_offset=None, gaps=False)
-    return header if scan.is_whole(0, header.base_offset) else None
+    return header if scan.is_intact(0, header.base_offset) else None
 
 
 def _has_same_crc(found: RecordBatchHeader, noted: RecordBatchHeader) -> bool:
@@ -250,8 +250,8 @@ def _read(segment: Segment, size: int, summary: SegmentSummary) -> _Content:
     first, last = parse_header(summary.first_batch), parse_header(summary.last_batch)
     found = _Content(segment.base_offset)
     for item in SegmentScan(segment.pread, size, base_offset=segment.base_offset, end_offset=None, gaps=True).run():
-        if not isinstance(item, WholeBatch):
-            found.is_whole = False
+        if not isinstance(item, IntactBatch):
+            found.is_intact = False
             continue
         header = item.header
         if header.base_offset <= first.last_offset and first.base_offset <= header.last_offset:

@@ -33,7 +33,7 @@ def is_same_crc(found: int, noted: int) -> bool:
 
 
 def has_flipped_bit(batch: bytes, offsets: range | None = None) -> bool:
-    """True if these bytes are one whole batch, but for a field outside its CRC or for one bit under it. `offsets` are
+    """True if these bytes are one intact batch, but for a field outside its CRC or for one bit under it. `offsets` are
     those that it must have, if they are known.
     """
     if len(batch) < HEADER_SIZE:

@@ -15,7 +15,7 @@ from ..offset_gaps import OffsetGaps
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
-from .segment_scan import DamagedRange, SegmentScan, WholeBatch, is_damage
+from .segment_scan import DamagedRange, IntactBatch, SegmentScan, is_damage
 from .segment_summary import SegmentSummary
 from .time_index import TimeIndex
 
@@ -392,7 +392,7 @@ class Segment:
                 raise
             return b""
 
-    def whole_until(self, position: int) -> int:
+    def intact_until(self, position: int) -> int:
         """Returns the position of the next known damage after `position`, or the size."""
         for damaged in self.damage:
             if damaged.position > position:
@@ -424,7 +424,7 @@ class Segment:
             position += header.size_bytes
 
     def anchor(self, offset: int) -> tuple[int, int]:
-        """Returns (position, base offset) of a whole batch before the one with `offset`, on which index and file
+        """Returns (position, base offset) of an intact batch before the one with `offset`, on which index and file
         agree; or the start of the segment. A check of the batches can begin there, whatever is damaged.
         """
         step = 1
@@ -439,7 +439,7 @@ class Segment:
             if len(data) == HEADER_SIZE and (header := parse_header(data)).last_offset == indexed_last:
                 scan = SegmentScan(self.pread, self.size, base_offset=self.base_offset, end_offset=None, gaps=False)
                 is_known = any(each.position <= position < each.end_position for each in self.damage)
-                if not is_known and scan.is_whole(position, header.base_offset):
+                if not is_known and scan.is_intact(position, header.base_offset):
                     return position, header.base_offset
             step = max(2 * step, offset - indexed_last + 1)
         return 0, self.base_offset
@@ -549,7 +549,7 @@ class Segment:
                 self._largest = (header.newest_timestamp, header.last_offset)
 
     def rebuild_indexes(self, gaps: OffsetGaps) -> None:
-        """Rebuilds both indexes from the batches that are whole. :raises OSError: the old indexes are kept."""
+        """Rebuilds both indexes from the batches that are intact. :raises OSError: the old indexes are kept."""
         old = self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry
         self.offset_index, self.time_index = self.offset_index.successor(), self.time_index.successor()
         self._forget_indexed()
@@ -557,7 +557,7 @@ class Segment:
         scan = SegmentScan(self.pread, size, base_offset=self.base_offset, end_offset=None, gaps=gaps.allowed)
         try:
             for item in scan.run():
-                if isinstance(item, WholeBatch):
+                if isinstance(item, IntactBatch):
                     header = item.header
                     self.note(item.position, header.size_bytes, header.last_offset, header.newest_timestamp)
                 else:

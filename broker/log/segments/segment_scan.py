@@ -1,4 +1,4 @@
-"""Checks the batches of a segment one by one, and goes on after damage with the next whole batch. Pure.
+"""Checks the batches of a segment one by one, and goes on after damage with the next intact batch. Pure.
 
 The CRC covers a batch from its attributes on, and indirectly its length. The base offset is checked against the
 neighbours, the ends of the segment and the index, and the leader epoch against the epoch cache.
@@ -46,15 +46,15 @@ class DamagedRange:
     next ones. Then both positions are its size.
     """
 
-    first_offset: int  # where the last whole batch before it ends
-    end_offset: int  # where the next whole batch begins, or the segment should end
+    first_offset: int  # where the last intact batch before it ends
+    end_offset: int  # where the next intact batch begins, or the segment should end
     segment: int  # its base offset
     position: int
     end_position: int
     reason: str  # a clause, such as "its CRC is wrong"
 
 
-class WholeBatch(NamedTuple):
+class IntactBatch(NamedTuple):
     """A batch that has passed every check."""
 
     position: int
@@ -99,10 +99,10 @@ class SegmentScan:
         self._readable = size  # the file ends here, or nothing more can be read
         self._bad_sectors: set[int] = set()
 
-    def run(self, position: int = 0, offset: int | None = None) -> Iterator[WholeBatch | DamagedRange]:
-        """Yields whole batches and damaged ranges in order, from the batch at `position` on, which follows `offset`.
+    def run(self, position: int = 0, offset: int | None = None) -> Iterator[IntactBatch | DamagedRange]:
+        """Yields intact batches and damaged ranges in order, from the batch at `position` on, which follows `offset`.
 
-        If the end offset is unknown and no whole batch follows the damage, the last range has no offsets: its end
+        If the end offset is unknown and no intact batch follows the damage, the last range has no offsets: its end
         offset is its first one.
         """
         expected = self._base_offset if offset is None else offset
@@ -112,10 +112,10 @@ class SegmentScan:
             if header is not None and self._gaps:
                 flaw, suspect = self._doubt(position, header, expected)
             if header is not None and not flaw:
-                yield WholeBatch(position, header)
+                yield IntactBatch(position, header)
                 position, expected = position + header.size_bytes, header.next_offset
                 continue
-            end_position, end_offset = self._next_whole(suspect, expected)
+            end_position, end_offset = self._next_intact(suspect, expected)
             if self._touches_bad_sector(position, end_position):
                 flaw = UNREADABLE
             yield DamagedRange(expected, end_offset, self._base_offset, position, end_position, flaw)
@@ -132,8 +132,8 @@ class SegmentScan:
             self._data, self._data_position, at = self._load(position, max(size, _WINDOW_BYTES)), position, 0
         return self._data[at : at + size]
 
-    def is_whole(self, position: int, base_offset: int) -> bool:
-        """True if there is a whole batch with this base offset at `position`."""
+    def is_intact(self, position: int, base_offset: int) -> bool:
+        """True if there is an intact batch with this base offset at `position`."""
         return base_offset >= self._base_offset and self._check(position, base_offset)[0] is not None
 
     def headers_in(self, damaged: DamagedRange) -> Iterator[RecordBatchHeader]:
@@ -160,7 +160,7 @@ class SegmentScan:
         return parse_header(data) if len(data) == HEADER_SIZE else None
 
     def _check(self, position: int, expected: int) -> tuple[RecordBatchHeader | None, str]:
-        """Returns the header of a batch that is whole and may follow `expected`; or None and the reason."""
+        """Returns the header of a batch that is intact and may follow `expected`; or None and the reason."""
         header = self._header(position)
         if header is None:
             return None, "the file ends too early"
@@ -194,7 +194,7 @@ class SegmentScan:
         return "" if crc == header.crc else "its CRC is wrong"
 
     def _doubt(self, position: int, header: RecordBatchHeader, expected: int) -> tuple[str, int]:
-        """For a compacted log: returns why the base offset of a whole batch may be wrong, or "", and the position of
+        """For a compacted log: returns why the base offset of an intact batch may be wrong, or "", and the position of
         the last batch in doubt.
         """
         base_offset, end = header.base_offset, position + header.size_bytes
@@ -221,14 +221,14 @@ class SegmentScan:
 
     # -- after damage
 
-    def _next_whole(self, damaged: int, expected: int) -> tuple[int, int]:
-        """Returns (position, base offset) of the first whole batch after the one at `damaged`, or the segment's end."""
+    def _next_intact(self, damaged: int, expected: int) -> tuple[int, int]:
+        """Returns (position, base offset) of the first intact batch after position `damaged`, or the segment's end."""
         header = self._header(damaged)
         if header is not None and header.size_bytes >= HEADER_SIZE:
             position = damaged + header.size_bytes
             follows = None if self._gaps else expected + header.last_offset_delta + 1
             found = self._confirmed(position, expected, follows)
-            # Otherwise a wrong length may have led past whole batches by chance.
+            # Otherwise a wrong length may have led past intact batches by chance.
             if found is not None and follows in (None, found):
                 return position, found
         for position in self._candidates(damaged + HEADER_SIZE):
@@ -238,7 +238,7 @@ class SegmentScan:
         return self._size, expected if self._end_offset is None else self._end_offset
 
     def _confirmed(self, position: int, after: int, follows: int | None) -> int | None:
-        """Returns the base offset of the batch at `position`, if it is whole, lies past `after`, and either begins at
+        """Returns the base offset of the batch at `position`, if it is intact, lies past `after`, and either begins at
         `follows` or leads on.
         """
         header = self._header(position)

@@ -39,7 +39,7 @@ from .segment import (
     offset_named,
 )
 from .segment_list import SegmentList
-from .segment_scan import RELATIVE_OFFSET_MAX, SegmentScan, WholeBatch
+from .segment_scan import RELATIVE_OFFSET_MAX, IntactBatch, SegmentScan
 
 logger = logging.getLogger(__name__)
 
@@ -117,16 +117,16 @@ def _complete(
     status = file_system.status(new.path)
     new.size = 0 if status is None else status.size
     scan = SegmentScan(new.pread, new.size, base_offset=base_offset, end_offset=None, gaps=True)
-    end, is_whole = base_offset, True
+    end, is_intact = base_offset, True
     for each in scan.run():
-        if isinstance(each, WholeBatch):
+        if isinstance(each, IntactBatch):
             end = each.header.next_offset
         else:
-            is_whole = False
+            is_intact = False
     new.close_file()
     following = [base for base in _base_offsets(names, LOG_SUFFIX) if base > base_offset]
     is_far = bool(following) and following[0] - end > RELATIVE_OFFSET_MAX // 2
-    if not (end in following or is_far) or not is_whole:
+    if not (end in following or is_far) or not is_intact:
         # The disk has damaged it, because it was synced before. So it does not show which segments it replaces.
         logger.error("segment_swap_damaged path=%s", new.path)
         deleted = _base_offsets(names, LOG_SUFFIX + DELETED_SUFFIX)

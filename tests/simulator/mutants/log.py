@@ -266,7 +266,7 @@ MUTANTS: Final = (
             rewrite(
                 Partition,
                 "apply_leader_response",
-                ("self.electable or self.log.is_whole_below(action.offset):", "True:"),
+                ("self.electable or self.log.is_complete_below(action.offset):", "True:"),
             ),
         ),
         prefer=("unclean",),

@@ -276,7 +276,7 @@ def test_the_indexes_of_a_segment_that_rolls_where_a_flush_ended_are_synced(disk
         assert disk.files[path].durable == bytes(disk.files[path].data) != b""
 
 
-def test_rule_18_indexes_that_end_before_their_segment_does_are_made_anew(disk: FakeFileSystem) -> None:
+def test_rule_18_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSystem) -> None:
     """A power cut destroyed the roll's index entries, though everything before the recovery point counts as synced."""
     config = replace(SMALL, segment_bytes=2_000)
     log = new_log(disk, config)

@@ -57,7 +57,7 @@ def test_a_flush_on_a_full_disk_does_not_fail_the_log(disk: FakeFileSystem) -> N
     assert content(again) == content(log)
 
 
-def test_an_index_that_was_made_anew_and_finds_no_space_leaves_the_flush_for_later(disk: FakeFileSystem) -> None:
+def test_an_index_that_was_rebuilt_and_finds_no_space_leaves_the_flush_for_later(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     while log.segment_count == 1:
         append(log, b"x" * 20)
@@ -137,7 +137,7 @@ def test_a_log_start_that_found_no_space_is_written_when_it_is_tried_again(log: 
     assert checkpoints == [3]
 
 
-def test_a_log_that_begins_anew_vouches_at_each_try_that_the_old_one_is_gone(
+def test_a_log_that_starts_over_ensures_at_each_try_that_the_old_one_is_gone(
     disk: FakeFileSystem, log: PartitionLog
 ) -> None:
     """Otherwise a power cut could restore the old segments beside the newly copied ones."""

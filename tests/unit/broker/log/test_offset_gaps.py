@@ -213,7 +213,7 @@ def test_a_truncation_between_the_last_batch_and_the_log_start(disk: FakeFileSys
 
 
 @pytest.mark.parametrize("filled", range(3))
-def test_rule_18_an_empty_segment_does_not_vouch_for_what_was_before_it(disk: FakeFileSystem, filled: int) -> None:
+def test_rule_18_an_empty_segment_does_not_prove_what_was_before_it(disk: FakeFileSystem, filled: int) -> None:
     """Simulator, seed 1755: after a power cut only the names of the newest segments were on the disk. The log claimed
     all offsets up to the last name, and could not be truncated where it diverged from the leader's."""
     log = gappy(disk, *((base, 1, 0) for base in range(2, 60, 2)))
@@ -279,13 +279,13 @@ def test_what_missing_records_went_for_is_remembered_by_the_next_process(clean: 
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index))
-    assert first.log.is_whole_below(Offset(1))
+    assert first.log.is_complete_below(Offset(1))
     assert first.clean()
     cleaned_by = first.log.cleaned_by
     assert 0 < cleaned_by <= first.log.log_end_offset
     second = first.restarted(clean=clean)
-    assert not second.log.is_whole_below(Offset(cleaned_by - 1))
-    assert second.log.is_whole_below(cleaned_by)
+    assert not second.log.is_complete_below(Offset(cleaned_by - 1))
+    assert second.log.is_complete_below(cleaned_by)
 
 
 def test_a_file_of_an_earlier_version_says_nothing_of_what_went_for_what() -> None:
@@ -297,8 +297,8 @@ def test_a_file_of_an_earlier_version_says_nothing_of_what_went_for_what() -> No
     first.disk.crash()
     del first.disk.files[MARKER].data[:]
     second = CleanedDisk(first.disk)
-    assert not second.log.is_whole_below(Offset(second.log.log_end_offset - 1))
-    assert second.log.is_whole_below(second.log.log_end_offset)
+    assert not second.log.is_complete_below(Offset(second.log.log_end_offset - 1))
+    assert second.log.is_complete_below(second.log.log_end_offset)
 
 
 def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
@@ -310,17 +310,17 @@ def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
     assert leader.clean()
     follower = CleanedDisk()
     read = leader.log.read(Offset(0), max_bytes=1, end_offset=leader.log.log_end_offset)
-    assert follower.log.is_whole_below(Offset(1))
+    assert follower.log.is_complete_below(Offset(1))
     follower.log.append_as_follower(read, gaps=True, cleaned_by=leader.log.log_end_offset)
     assert follower.log.log_end_offset == 2
-    assert not follower.log.is_whole_below(Offset(leader.log.log_end_offset - 1))
-    assert not follower.restarted().log.is_whole_below(Offset(1))
+    assert not follower.log.is_complete_below(Offset(leader.log.log_end_offset - 1))
+    assert not follower.restarted().log.is_complete_below(Offset(1))
     whole = CleanedDisk()
     append_keyed(whole.log, (b"a", b"1"))
     data = whole.log.read(Offset(0), max_bytes=1, end_offset=Offset(1))
     other = CleanedDisk()
     other.log.append_as_follower(data, gaps=True, cleaned_by=Offset(50))
-    assert other.log.is_whole_below(Offset(0)) and MARKER not in other.disk.files
+    assert other.log.is_complete_below(Offset(0)) and MARKER not in other.disk.files
 
 
 def emptied_after_cleaning() -> CleanedDisk:
@@ -343,10 +343,10 @@ def test_a_log_that_was_emptied_lacks_nothing_in_the_next_process_either() -> No
         append_keyed(first.log, (b"key", b"%d" % index))
     second = first.restarted()
     assert second.log.log_end_offset == 3
-    assert second.log.is_whole_below(Offset(1))
+    assert second.log.is_complete_below(Offset(1))
     assert second.log.offset_gaps.allowed
     second.log.will_be_cleaned_by(Offset(2))
-    assert not second.restarted().log.is_whole_below(Offset(1))
+    assert not second.restarted().log.is_complete_below(Offset(1))
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -355,7 +355,7 @@ def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records
     first.disk.power_cut(Random(seed))
     second = CleanedDisk(first.disk)
     lacks_records = len(records(second.log)) < second.log.log_end_offset
-    assert not (lacks_records and second.log.is_whole_below(Offset(1)))
+    assert not (lacks_records and second.log.is_complete_below(Offset(1)))
 
 
 def test_rule_17_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:

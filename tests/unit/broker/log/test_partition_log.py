@@ -166,7 +166,7 @@ def test_truncation_takes_the_batch_that_holds_the_offset(log: PartitionLog) -> 
     assert offsets(content(log))[-1] == (9, 10)
 
 
-def test_truncation_below_the_first_segment_starts_anew(log: PartitionLog) -> None:
+def test_truncation_below_the_first_segment_starts_over(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(100))
     append(log, b"a")
     log.truncate_to(Offset(50))

@@ -90,7 +90,7 @@ def test_rule_36_a_start_that_nothing_explains_is_not_explained_by_the_next_chec
     assert reopened(disk, log_start_offset=50).start_mark.explained_to == 50
 
 
-def test_a_log_that_begins_anew_at_a_lower_offset_takes_its_mark_back() -> None:
+def test_a_log_that_starts_over_at_a_lower_offset_takes_its_mark_back() -> None:
     disk = FakeFileSystem()
     log = filled(disk)
     retain(log)

@@ -298,7 +298,7 @@ def test_producers_that_are_forgotten_leave_no_batch() -> None:
     assert shape(disk.log)[0][0] > 0
 
 
-def test_rule_17_a_cleaned_log_that_is_read_anew_may_lack_any_producer() -> None:
+def test_rule_17_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"), producer_id=5, sequence=0)
     for now in (1, 2):

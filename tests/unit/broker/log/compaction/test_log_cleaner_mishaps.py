@@ -239,4 +239,4 @@ def test_no_more_is_read_for_a_topic_that_is_no_longer_compacted(monkeypatch: py
     assert not disk.clean()
     assert len(files) == 1
     assert records(disk.log) == before
-    assert disk.log.is_whole_below(Offset(0))
+    assert disk.log.is_complete_below(Offset(0))

@@ -102,7 +102,7 @@ def test_a_log_that_loses_the_marker_again_is_not_whole() -> None:
     assert disk.clean()
     assert log.cleaned_to <= marker_offset
     assert not [header for header in headers(log) if header.is_transactional and not header.is_control]
-    assert not log.is_whole_below(Offset(marker_offset))
+    assert not log.is_complete_below(Offset(marker_offset))
 
 
 @pytest.mark.parametrize("is_marker_cleaned", [False, True])
@@ -120,8 +120,8 @@ def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_no
     assert disk.clean()
     assert (log.cleaned_to > marker_offset) is is_marker_cleaned
     assert [each.value for each in read_committed(log, 0) if each.key == b"key"] == [b"new"]
-    assert not log.is_whole_below(Offset(marker_offset))
-    assert log.is_whole_below(log.cleaned_to) is is_marker_cleaned
+    assert not log.is_complete_below(Offset(marker_offset))
+    assert log.is_complete_below(log.cleaned_to) is is_marker_cleaned
 
 
 @pytest.mark.parametrize("commits", [True, False])

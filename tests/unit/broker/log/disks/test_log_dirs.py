@@ -150,7 +150,7 @@ def test_rule_46_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> Non
     assert (dirs.previous_broker_epoch, dirs.logs[KEY].missing_up_to) == (None, 12)
 
 
-def test_rule_19_a_log_without_any_checkpoint_is_not_vouched_for() -> None:
+def test_rule_19_a_log_without_any_checkpoint_is_not_reported_as_clean() -> None:
     disk = used_disk()
     disk.move_folder("/a/t-0", "/b/t-0")
     dirs = opened(disk, "/b")

@@ -113,7 +113,7 @@ def served(manager: LogManager) -> list[object]:
     return seen
 
 
-def vouches(manager: LogManager) -> bool:
+def reports_clean(manager: LogManager) -> bool:
     return 7 in (manager.previous_broker_epoch, manager.killed_broker_epoch)
 
 
@@ -164,7 +164,7 @@ def test_rule_40_all_files_of_a_kind_may_be_deleted(stop: str, ending: str) -> N
         disk.overwrite(path, None)
     manager = opened(disk)
     assert served(manager) == expected
-    assert vouches(manager) == (stop != "rebooted")
+    assert reports_clean(manager) == (stop != "rebooted")
     assert ending == ".snapshot" or stop == "rebooted" or list(manager.rebuilt.take())
     disk.crash()
     again = opened(disk)
@@ -173,9 +173,9 @@ def test_rule_40_all_files_of_a_kind_may_be_deleted(stop: str, ending: str) -> N
 
 
 @pytest.mark.parametrize("stop", STOPS)
-def test_nothing_is_rebuilt_or_missed_in_a_whole_folder(stop: str) -> None:
+def test_nothing_is_rebuilt_or_missed_in_an_intact_folder(stop: str) -> None:
     manager = opened(stopped(stop))
-    assert (list(manager.rebuilt.take()), manager.short_logs, vouches(manager)) == ([], {}, stop != "rebooted")
+    assert (list(manager.rebuilt.take()), manager.short_logs, reports_clean(manager)) == ([], {}, stop != "rebooted")
 
 
 @pytest.mark.parametrize("copy", [None, b"damaged"])
@@ -200,7 +200,7 @@ def test_a_clean_start_needs_no_batch_and_no_index() -> None:
         if path.endswith((".log", ".index", ".timeindex")):
             disk.fail_sector(path, 0, 1_000)
     manager = opened(disk)
-    assert vouches(manager) and not list(manager.rebuilt.take())
+    assert reports_clean(manager) and not list(manager.rebuilt.take())
     assert not any(log.damage for log in manager.logs.values())
 
 
@@ -213,7 +213,7 @@ def check_all(manager: LogManager) -> None:
 
 
 @pytest.mark.slow
-def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_mends_it() -> None:
+def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
     whole = stopped("clean")
     manager = opened(whole)
     manager.checkpointer.write()
@@ -404,7 +404,7 @@ def test_rule_40_a_segment_of_another_log_is_not_served(stop: str, name: str, ke
 
 @pytest.mark.parametrize("whose", [{"partition": 1}, {"topic_id": COMPACTED_KEY.topic_id}], ids=["partition", "topic"])
 @pytest.mark.parametrize("with_batches", [True, False])
-def test_rule_40_the_summary_of_another_log_vouches_for_nothing(whose: dict[str, Any], with_batches: bool) -> None:
+def test_rule_40_the_summary_of_another_log_is_not_trusted(whose: dict[str, Any], with_batches: bool) -> None:
     disk = stopped("clean")
     path, following = segments_of(disk, "t")[1:3]
     foreign, summary_path = twin(disk, path), path.replace(".log", ".summary")
@@ -465,7 +465,7 @@ def test_rule_40_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_ren
     manager = opened(disk)
     log = manager.logs[KEY]
     assert (log.log_end_offset, ranges(log)) == (base_of(last) if is_renamed else whole.log_end_offset, [])
-    assert not vouches(manager) and bool(set_aside(disk)) == is_renamed
+    assert not reports_clean(manager) and bool(set_aside(disk)) == is_renamed
 
 
 @pytest.mark.parametrize("stop", STOPS)
@@ -475,7 +475,7 @@ def test_rule_40_a_log_whose_files_are_all_empty_is_short(stop: str) -> None:
         disk.overwrite(path, b"")
     manager = opened(disk)
     log = manager.logs[KEY]
-    assert (log.log_end_offset, ranges(log), vouches(manager)) == (log.log_start_offset, [], False)
+    assert (log.log_end_offset, ranges(log), reports_clean(manager)) == (log.log_start_offset, [], False)
 
 
 @pytest.mark.parametrize("name", ["0.log", "9" * 20 + ".log", "notes.log", "7.snapshot", "7.log.swap"])
@@ -520,11 +520,11 @@ def test_rule_39_a_base_offset_that_has_moved_within_a_gap_stays_damaged_until_i
 
 
 @pytest.mark.parametrize("bit", [2, 64])
-def test_rule_40_the_last_base_offset_of_a_compacted_log_is_not_believed_where_no_gap_can_be(bit: int) -> None:
+def test_rule_40_the_last_base_offset_of_a_compacted_log_is_rejected_where_no_gap_can_be(bit: int) -> None:
     disk, paths = with_large_batches_and_gaps("killed")
     flip_base_offset(disk, paths[-1], -1, bit)
     manager = opened(disk)
-    assert (manager.logs[COMPACTED_KEY].log_end_offset, vouches(manager)) == (56, False)
+    assert (manager.logs[COMPACTED_KEY].log_end_offset, reports_clean(manager)) == (56, False)
 
 
 def test_rule_39_a_reader_notices_a_batch_that_ends_after_the_log() -> None:
@@ -567,7 +567,7 @@ def test_rule_40_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byt
         log = manager.logs[KEY]
         assert (ranges(log), log.log_end_offset, log.damage.producers_unknown_from) == ([(3, 4)], 10, 3)
         assert offsets(content(log, 4)) == [(offset, offset + 1) for offset in range(4, 10)]
-        assert vouches(manager) == (stop == "killed")
+        assert reports_clean(manager) == (stop == "killed")
         disk.crash()
 
 
@@ -609,7 +609,7 @@ def test_rule_40_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after
     for _ in range(2):
         manager = opened(disk)
         log = manager.logs[KEY]
-        assert (ranges(log), log.log_end_offset, set_aside(disk), vouches(manager)) == ([(3, 5)], 10, [], False)
+        assert (ranges(log), log.log_end_offset, set_aside(disk), reports_clean(manager)) == ([(3, 5)], 10, [], False)
         assert offsets(content(log, 5)) == [(offset, offset + 1) for offset in range(5, 10)]
         manager.checkpointer.write()
         disk.power_cut(Random(0))
@@ -649,19 +649,19 @@ def test_rule_18_a_hole_before_batches_that_may_have_come_back_is_cut_off_with_t
 
 
 @pytest.mark.parametrize("byte", [9, 70], ids=["length", "value"])
-def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_broker_does_not_vouch(byte: int) -> None:
+def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_stop_is_unclean(byte: int) -> None:
     disk, path, size = with_unsynced_batches("killed")
     disk.flip_bit(path, 8 * (9 * size + byte))
     last = disk.contents()[path][9 * size :]
     manager = opened(disk)
-    assert (manager.logs[KEY].log_end_offset, vouches(manager), set_aside(disk)) == (9, False, [last])
+    assert (manager.logs[KEY].log_end_offset, reports_clean(manager), set_aside(disk)) == (9, False, [last])
     assert manager.short_logs[TopicPartition("t", 0)].drops_records
 
 
 @pytest.mark.parametrize("stop", ["killed", "clean"])
 @pytest.mark.parametrize("byte", [12, 13, 15])
 @pytest.mark.parametrize("number", [0, 4, 9])
-def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_not_believed(stop: str, byte: int, number: int) -> None:
+def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int, number: int) -> None:
     disk, path, size = with_unsynced_batches("killed")
     whole = disk.contents()[path]
     if stop == "clean":
@@ -671,7 +671,7 @@ def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_not_believed(stop: str
     manager = opened(disk)
     log = manager.logs[KEY]
     assert (content(log), log.epoch_cache.entries) == (whole, ((2, 0),))
-    assert vouches(manager) == (number < 9)
+    assert reports_clean(manager) == (number < 9)
 
 
 # -- logs that may be short
@@ -700,14 +700,14 @@ def restore_older_log(disk: FakeFileSystem) -> None:
 
 @pytest.mark.parametrize("stop", ["clean", "killed"])
 @pytest.mark.parametrize("damage", [cut_last_segment, lose_last_segment, lose_log, restore_older_log])
-def test_rule_40_a_short_log_is_not_vouched_for_and_knows_what_was_committed(
+def test_rule_40_a_short_log_is_not_reported_as_clean_and_knows_what_was_committed(
     stop: str, damage: Callable[[FakeFileSystem], None]
 ) -> None:
     committed, disk = opened(stopped(stop)).logs[KEY].log_end_offset, stopped(stop)
     damage(disk)
     for _ in range(3):
         manager = opened(disk)
-        assert not vouches(manager)
+        assert not reports_clean(manager)
         log = manager.create("t", KEY.topic_id, 0, CONFIG)
         assert log.log_end_offset < log.missing_up_to == committed
         append(log, b"not committed", epoch=20)
@@ -716,24 +716,24 @@ def test_rule_40_a_short_log_is_not_vouched_for_and_knows_what_was_committed(
         disk.crash()
 
 
-def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_vouched_for() -> None:
+def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_reported_as_clean() -> None:
     disk, older = stopped("clean"), _history("clean")[1]
     for path, data in older.items():
         if path.endswith("-checkpoint") and path.count("/") == 2:
             disk.overwrite(path, data)
-    assert not vouches(opened(disk))
+    assert not reports_clean(opened(disk))
 
 
-def test_rule_40_the_markers_vouch_for_nothing_in_an_emptied_folder() -> None:
+def test_rule_40_the_markers_are_ignored_in_an_emptied_folder() -> None:
     disk = stopped("clean")
     for path in [path for path in disk.files if not path.startswith(("/data/.", "/data/meta.properties"))]:
         disk.overwrite(path, None)
-    assert not vouches(opened(disk))
+    assert not reports_clean(opened(disk))
 
 
-def test_rule_40_a_copy_that_was_made_while_the_broker_ran_is_not_vouched_for() -> None:
-    assert vouches(opened(stopped("killed")))
-    assert not vouches(opened(stopped("killed").copy()))
+def test_rule_40_a_copy_that_was_made_while_the_broker_ran_is_not_reported_as_clean() -> None:
+    assert reports_clean(opened(stopped("killed")))
+    assert not reports_clean(opened(stopped("killed").copy()))
 
 
 def test_a_file_has_another_id_than_its_copy(tmp_path: Path) -> None:
@@ -775,7 +775,7 @@ def test_the_folder_of_an_older_version_is_accepted(stop: str, keeps_new_files: 
     expected, disk = served(opened(stopped(stop))), stopped(stop)
     as_an_older_version_leaves_it(disk, keeps_new_files=keeps_new_files)
     manager = opened(disk)
-    assert (served(manager), vouches(manager), list(manager.rebuilt.take())) == (expected, True, [])
+    assert (served(manager), reports_clean(manager), list(manager.rebuilt.take())) == (expected, True, [])
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     for path in [path for path in disk.files if path.endswith(".txnindex")]:
         disk.overwrite(path, None)

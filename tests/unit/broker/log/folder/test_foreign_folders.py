@@ -75,7 +75,7 @@ def copy_folders(disk: FakeFileSystem, sources: dict[str, str]) -> None:
                 disk.overwrite(path.replace(source, target), data)
 
 
-def vouches(manager: LogManager) -> bool:
+def reports_clean(manager: LogManager) -> bool:
     return 7 in (manager.previous_broker_epoch, manager.killed_broker_epoch)
 
 
@@ -96,7 +96,7 @@ def is_whole(manager: LogManager, name: str) -> bool:
 
 def is_lost(manager: LogManager, name: str) -> bool:
     log = log_of(manager, name)
-    return (log.log_end_offset, log.missing_up_to, vouches(manager)) == (0, ENDS[name], False)
+    return (log.log_end_offset, log.missing_up_to, reports_clean(manager)) == (0, ENDS[name], False)
 
 
 # -- two folders with one topic id
@@ -110,7 +110,7 @@ def test_rule_40_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str
     manager = opened(disk)
     assert all(is_whole(manager, name) for name in ENDS)
     assert strays(disk) == {"pay-0": 12}
-    assert vouches(manager) == (stop in ("clean", "older"))
+    assert reports_clean(manager) == (stop in ("clean", "older"))
 
 
 @pytest.mark.parametrize("copy", ["pay-00", "pay-0-20260101120000"])
@@ -118,7 +118,7 @@ def test_a_folder_whose_number_is_no_partition_is_left_alone(copy: str) -> None:
     disk = stopped("clean")
     copy_folders(disk, {copy: "pay-0"})
     manager = opened(disk)
-    assert (is_whole(manager, "pay-0"), len(manager.logs), strays(disk), vouches(manager)) == (True, 3, {}, True)
+    assert (is_whole(manager, "pay-0"), len(manager.logs), strays(disk), reports_clean(manager)) == (True, 3, {}, True)
 
 
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
@@ -146,7 +146,7 @@ def test_rule_40_one_small_file_of_another_partition_does_not_cost_the_log(stop:
     disk = stopped(stop)
     disk.overwrite(f"/data/pay-0/{name}", disk.contents()[f"/data/{source}/{name}"])
     manager = opened(disk)
-    assert all(is_whole(manager, each) for each in ENDS) and vouches(manager) and not strays(disk)
+    assert all(is_whole(manager, each) for each in ENDS) and reports_clean(manager) and not strays(disk)
 
 
 def test_rule_40_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_metadata_agree() -> None:
@@ -167,7 +167,7 @@ def test_rule_40_a_log_is_never_served_from_a_folder_with_another_name() -> None
         ("/data/pay-0", 0),
         ("/data/zzz-0", 0),
     ]
-    assert not vouches(manager) and sum(strays(disk).values()) == 28
+    assert not reports_clean(manager) and sum(strays(disk).values()) == 28
 
 
 # -- partitions of one topic
@@ -206,7 +206,7 @@ def test_rule_40_the_checkpoint_tells_logs_without_a_summary_apart(sources: dict
     disk = crashed(killed_with_one_segment_each((b"pay-0", b"pay-1")))
     copy_folders(disk, sources)
     manager = opened(disk)
-    assert (log_of(manager, "pay-0").log_end_offset, vouches(manager)) == (0, False)
+    assert (log_of(manager, "pay-0").log_end_offset, reports_clean(manager)) == (0, False)
     assert strays(disk) == dict.fromkeys(sources.values(), 1)
 
 
@@ -219,7 +219,7 @@ def test_partitions_may_begin_with_the_same_batch(is_replaced: bool) -> None:
     disk = crashed(manager)
     again = opened(disk)
     assert content(log_of(again, "pay-0")) == content(log_of(again, "pay-1"))
-    assert vouches(again) and not strays(disk)
+    assert reports_clean(again) and not strays(disk)
 
 
 def test_rule_40_a_log_without_summaries_that_has_grown_since_the_clean_stop_is_set_aside() -> None:

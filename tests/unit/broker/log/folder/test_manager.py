@@ -384,7 +384,7 @@ def test_rule_18_a_recovery_point_that_the_disk_may_not_have_is_written_again(pl
     assert manager.checkpointer.files.are_past(log.topic_partition, Offset(3), Offset(0))
 
 
-def test_rule_18_nothing_vouches_for_a_log_that_starts_over(place: Place) -> None:
+def test_rule_18_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
     """Otherwise recovery would count the copied records as synced, because the deleted ones were."""
     disk, _ = place
     manager = filled(place)

@@ -1,4 +1,4 @@
-"""Rule 40: a file that takes a segment's place while the broker runs is not served, compacted or vouched for."""
+"""Rule 40: a file that takes a segment's place while the broker runs is not served, compacted or summarized."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_rule_40_whoever_uses_a_foreign_segment_notices_it(use: Callable[[Folder
 
 
 @pytest.mark.parametrize("is_rolled", [False, True])
-def test_rule_40_a_new_summary_does_not_vouch_for_a_foreign_file(is_rolled: bool) -> None:
+def test_rule_40_a_new_summary_does_not_describe_a_foreign_file(is_rolled: bool) -> None:
     folder = twins(is_rolled=False)
     foreign = folder.copy_over(FIRST, stop="running")
     if is_rolled:
@@ -201,7 +201,7 @@ def test_rule_40_the_summary_of_the_last_stop_does_not_count_against_a_segment_t
     log.damage.lose_state(producers_from=0)
     folder.write("cd")
     folder.roll()
-    log.damage.state_is_whole()
+    log.damage.state_was_rebuilt()
     log.will_be_cleaned_by(Offset(4))
     scrub(folder)
     assert (set_aside(folder.disk), ranges(log)) == ([], [])

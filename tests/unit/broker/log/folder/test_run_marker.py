@@ -198,7 +198,7 @@ def test_rule_19_after_a_failed_sync_nobody_knows_what_is_on_the_disk() -> None:
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_after_a_failed_sync_at_the_stop_neither_marker_vouches() -> None:
+def test_rule_19_after_a_failed_sync_at_the_stop_neither_marker_is_valid() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.fail_next("sync", path_end=".log")
@@ -231,7 +231,7 @@ def fail_a_sync(disk: FakeFileSystem, manager: LogManager) -> None:
         asyncio.run(manager.logs[KEY].flush())
 
 
-def test_rule_19_a_marker_that_cannot_be_removed_is_made_to_vouch_for_nothing() -> None:
+def test_rule_19_a_marker_that_cannot_be_removed_is_emptied() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.fail_next("remove", path_end=RUN_MARKER)
@@ -246,12 +246,12 @@ def test_a_marker_that_can_be_neither_removed_nor_overwritten_is_logged(caplog: 
     for operation in ("remove", "open"):
         disk.fail_next(operation, errno.EROFS, path_end=RUN_MARKER)
     fail_a_sync(disk, manager)
-    assert [r.levelname for r in caplog.records if r.message.startswith("run_marker_still_vouches")] == ["ERROR"]
+    assert [r.levelname for r in caplog.records if r.message.startswith("run_marker_still_valid")] == ["ERROR"]
     assert not asyncio.run(manager.shutdown(broker_epoch=BrokerEpoch(7)))  # the shutdown tries the sync once more
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_who_registers_anew_after_a_failed_sync_is_not_vouched_for() -> None:
+def test_rule_19_registration_after_a_failed_sync_is_unclean() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     fail_a_sync(disk, manager)
@@ -289,7 +289,7 @@ def test_rule_19_a_sync_that_fails_while_the_marker_is_written_counts_too() -> N
         written = threads.submit(lambda: asyncio.run(manager.note_registered(BrokerEpoch(8))))
         assert disk.is_held.wait(30)
         failed = threads.submit(manager.logs[KEY].storage.fail, "flush failed")
-        while manager.run_marker.may_vouch and not failed.done():
+        while manager.run_marker.may_be_written and not failed.done():
             time.sleep(0.001)
         disk.may_go_on.set()
         written.result(30)
@@ -299,7 +299,7 @@ def test_rule_19_a_sync_that_fails_while_the_marker_is_written_counts_too() -> N
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b'{"version":1,"brokerEpoch":7,"bootId":"boot 1"}', b"\xff"])
-def test_a_marker_that_says_nothing_vouches_for_nothing(content: bytes) -> None:
+def test_a_marker_that_says_nothing_is_ignored(content: bytes) -> None:
     disk = FakeFileSystem()
     registered(disk)
     disk.crash()

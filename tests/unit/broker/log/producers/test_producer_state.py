@@ -189,7 +189,7 @@ def test_a_snapshot_of_too_many_in_another_order_keeps_who_wrote_last(
 
 
 @pytest.mark.parametrize(("start", "mark"), [(0, NO_PRODUCER), (1, ANY_PRODUCER)])
-def test_rule_17_a_log_that_begins_anew_past_zero_may_lack_any_producer(states: States, start: int, mark: int) -> None:
+def test_rule_17_a_log_that_starts_over_past_zero_may_lack_any_producer(states: States, start: int, mark: int) -> None:
     assert ProducerStates(start).forgotten_up_to == mark
     states.produce(0)
     states.states.clear(Offset(start))

@@ -122,7 +122,7 @@ def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_began_anew(seed: int) -> None:
+def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log, 10)
@@ -135,7 +135,7 @@ def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_began_anew(seed: 
 
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.parametrize("flushed", [0, 3, 12])
-def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_a_flush_vouched_for(seed: int, flushed: int) -> None:
+def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flushed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     disk.sync_folder("/data")
@@ -279,7 +279,7 @@ def test_segments_below_the_recovery_point_are_not_scanned() -> None:
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
 @pytest.mark.parametrize("damage", ["missing", "empty", "torn", "zeros", "garbage"])
-def test_indexes_are_made_anew(clean: bool, suffix: str, damage: str) -> None:
+def test_indexes_are_rebuilt(clean: bool, suffix: str, damage: str) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     for number in range(40):
@@ -350,7 +350,7 @@ def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:
 
 
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
-def test_indexes_that_go_bad_under_a_running_broker_are_made_anew(suffix: str) -> None:
+def test_indexes_that_go_bad_under_a_running_broker_are_rebuilt(suffix: str) -> None:
     """Searches by time need the indexes too. A truncation shortens them after the log file, and must not stop there."""
     whole, log, _ = _indexed_log()
     before = content(log)
@@ -368,7 +368,7 @@ def test_indexes_that_go_bad_under_a_running_broker_are_made_anew(suffix: str) -
         assert again.segments.active.largest == log.segments.active.largest
 
 
-def test_an_old_index_that_was_made_anew_has_the_newest_record() -> None:
+def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
     """Otherwise searches by time would miss it after the next start, and retention would delete it early."""
     config = LogConfig(segment_bytes=2_000, index_interval_bytes=300)
     disk = FakeFileSystem()
@@ -499,7 +499,7 @@ def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector()
 
 
 @pytest.mark.parametrize("closes", [False, True])
-def test_rule_18_a_flush_vouches_for_an_epoch_that_a_killed_process_has_not_synced(closes: bool) -> None:
+def test_rule_18_a_flush_syncs_an_epoch_that_a_killed_process_has_not_synced(closes: bool) -> None:
     disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
     log = new_log(disk)
     append(log, epoch=1)

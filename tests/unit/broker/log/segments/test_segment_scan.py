@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 from harness.record_batches import record_batch
 from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
-from klamm.broker.log.segments.segment_scan import MISSING, UNREADABLE, DamagedRange, SegmentScan, WholeBatch
+from klamm.broker.log.segments.segment_scan import MISSING, UNREADABLE, DamagedRange, IntactBatch, SegmentScan
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import set_offset_and_epoch
 
@@ -45,7 +45,7 @@ def _scan(
         pread, len(data), base_offset=100, end_offset=end_offset, gaps=gaps, epochs=EPOCHS, indexed=(indexed or {}).get
     )
     found = list(scan.run())
-    whole = [each.header.base_offset for each in found if isinstance(each, WholeBatch)]
+    whole = [each.header.base_offset for each in found if isinstance(each, IntactBatch)]
     return whole, [each for each in found if isinstance(each, DamagedRange)]
 
 
