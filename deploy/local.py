@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
 from .machine.errors import ClusterStateError, check_operating_system
-from .machine.launcher import LAUNCHER
 from .machine.layout import BROKER, ClusterLayout, NodeSpec, check_broker_config, check_new_folder
 from .machine.node_process import LOG_DIR_LOST, Command, ProcessState, node_command
 from .machine.node_warnings import log_sizes, warnings_since
@@ -255,7 +254,6 @@ class LocalCluster:
                 await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
             if self._lacks_settings:
                 self._apply_cluster_settings()
-            LAUNCHER.import_ahead()
             if takes_part_in_spares:
                 self._has_successor = SPARE.note_start(self._arguments)
         except BaseException:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import importlib
 import io
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, NamedTuple
@@ -115,11 +115,11 @@ def plain_routes(connection_id: int, client_port: int) -> Routes:
     return Routes()
 
 
-def usual_routes() -> Iterator[Route]:
-    """Imports the routes that most tests need, one in each step."""
+def import_usual_routes() -> None:
+    """Imports the routes that most tests need. The launcher of local clusters calls this before it forks a broker."""
     for api in APIS.values():
         for version in _USUAL_VERSIONS.get(api.name, ()):
-            yield find_route(api.key, version)
+            find_route(api.key, version)
 
 
 def encoded_response(route: Route, response: Any) -> Parts:

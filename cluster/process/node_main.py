@@ -29,7 +29,6 @@ from ...transport.local_sockets import close_connections_to_nodes
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
 from .allocator import return_freed_memory
-from .deferred_import import import_deferred_later
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
@@ -172,7 +171,6 @@ async def serve(
         loop.add_signal_handler(signal.SIGHUP, loop.run_in_executor, None, look_at_all)
     tasks = [
         loop.create_task(watch_all(), name="watch-certificates"),
-        loop.create_task(import_deferred_later(), name="deferred-imports"),
         loop.create_task(return_freed_memory(), name="return-freed-memory"),
     ]
     code, node_id = STOPPED, config.node_id

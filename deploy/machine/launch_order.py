@@ -2,7 +2,7 @@
 
 An order goes through a socket: which node to start, with which arguments, folder, environment and files. The node's
 status comes back through its own pipe, one line for each change: first "started PID START_TIME" or "refused REASON",
-and at the end "ended EXIT_CODE". An empty order means that more clusters may follow (`send_import_ahead`).
+and at the end "ended EXIT_CODE".
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ import socket
 import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal, Self
+from typing import Final, Self
 
 STARTED: Final = "started"
 REFUSED: Final = "refused"
 ENDED: Final = "ended"
-IMPORT_AHEAD: Final = "import ahead"
 
 _LENGTH: Final = struct.Struct("!I")
 _BYTES_MAX: Final = 16 * 1024 * 1024
@@ -43,11 +42,9 @@ class LaunchOrder:
         launcher.sendall(text)
 
     @classmethod
-    def receive(cls, owner: socket.socket) -> tuple[Self, tuple[int, int, int]] | Literal["import ahead"] | None:
+    def receive(cls, owner: socket.socket) -> tuple[Self, tuple[int, int, int]] | None:
         """Returns the next order with its descriptors, or None if there will be no more."""
         header, descriptors, _, _ = socket.recv_fds(owner, _LENGTH.size, _DESCRIPTORS)
-        if header == _LENGTH.pack(0) and not descriptors:
-            return IMPORT_AHEAD
         text = _receive_text(owner, header)
         if text is None or len(descriptors) != _DESCRIPTORS:
             for descriptor in descriptors:
@@ -55,11 +52,6 @@ class LaunchOrder:
             return None
         stdout, stderr, status_fd = descriptors
         return cls(**json.loads(text)), (stdout, stderr, status_fd)
-
-
-def send_import_ahead(launcher: socket.socket) -> None:
-    """Has the launcher import what nodes import at first use. :raises OSError: it has ended"""
-    launcher.sendall(_LENGTH.pack(0))
 
 
 def _receive_text(owner: socket.socket, header: bytes) -> bytes | None:

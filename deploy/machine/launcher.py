@@ -11,7 +11,6 @@ import atexit
 import contextlib
 import os
 import select
-import signal
 import socket
 import subprocess
 import sys
@@ -23,7 +22,7 @@ from pathlib import Path
 from typing import IO, Final, Protocol
 
 from .inherited_state import inherited_state
-from .launch_order import ENDED, STARTED, LaunchOrder, send_import_ahead
+from .launch_order import ENDED, STARTED, LaunchOrder
 from .reaper import TOKEN_VARIABLE, process_start_time, signal_process
 
 NODE_PROGRAMS: Final = frozenset({"klamm.controller", "klamm.broker", "klamm.deploy.node", "klamm.registry"})
@@ -130,8 +129,6 @@ class _Launcher:
     def __init__(self, environment: Mapping[str, str], state: object) -> None:
         self.state = state
         self.is_usable = True
-        self._programs: set[str] = set()
-        self._has_new_programs = False
         self._socket, theirs = socket.socketpair()
         self._socket.settimeout(_RESPONSE_SECONDS_MAX)
         # The reaper of a cluster kills whatever has the cluster's token.
@@ -169,8 +166,6 @@ class _Launcher:
         return any(node.is_running for node in self.nodes)
 
     def order(self, order: LaunchOrder, log: IO[bytes]) -> OrderedProcess:
-        self._has_new_programs |= order.command[len(PYTHON)] not in self._programs
-        self._programs.add(order.command[len(PYTHON)])
         stdout, their_stdout = os.pipe()
         status_fd, their_status_fd = os.pipe()
         process = OrderedProcess(self, os.fdopen(stdout, "rb"), os.fdopen(status_fd, "rb"))
@@ -185,17 +180,8 @@ class _Launcher:
         self.nodes.add(process)
         return process
 
-    def import_ahead(self) -> None:
-        if self._has_new_programs:
-            self._has_new_programs = False
-            with contextlib.suppress(OSError):  # it has ended, which the next order will notice
-                send_import_ahead(self._socket)
-
     def kill(self) -> None:
-        """Also kills a branch, which is in its process group. Nodes have their own."""
-        if not self.has_ended:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.pid, signal.SIGKILL)
+        self._process.kill()
 
     def end(self) -> None:
         """Ends it at once. Its nodes go on."""
@@ -263,12 +249,6 @@ class SharedLauncher:
         with self._lock:
             launcher = self._fitting(1, environment) if can_launch(command) else None
             return None if launcher is None else launcher.order(LaunchOrder(command, str(folder), environment), log)
-
-    def import_ahead(self) -> None:
-        """Has the launchers import what the nodes of later clusters would import at first use."""
-        with self._lock:
-            for launcher in self._launchers:
-                launcher.import_ahead()
 
     def end(self) -> None:
         """Ends the launchers at once. Nodes go on, but nobody learns their exit codes."""

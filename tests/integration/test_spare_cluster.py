@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import Consumer, Producer
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic
 from klamm.deploy import local, spare_cluster
 from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.launcher import LAUNCHER
 from klamm.deploy.machine.reaper import processes_with_token
 from klamm.deploy.owned_cluster import OwnedCluster
 from klamm.deploy.spare_cluster import VARIABLE, SpareCluster
@@ -158,3 +162,20 @@ def test_nothing_is_left_of_a_program_that_forks_and(is_killed: bool, temporary:
         return not any(map(processes_with_token, tokens)) and not list(temporary.iterdir())
 
     assert wait_for(is_clean) if is_killed else is_clean()
+
+
+def test_forked_nodes_import_none_of_our_modules_for_a_usual_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The launcher has imported them all. Otherwise every cluster of a test run would pay for them again."""
+    monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")  # Python then writes each import to the node's log
+    with LocalCluster(1, 1, testing=True, spare=False) as cluster:
+        if not LAUNCHER.pids:
+            pytest.skip("this system has no launcher")
+        servers = {"bootstrap.servers": cluster.kafka_bootstrap_servers}
+        producer = Producer(servers)
+        producer.produce("orders", b"first")
+        assert producer.flush(30) == 0
+        with closing(Consumer({**servers, "group.id": "billing", "auto.offset.reset": "earliest"})) as consumer:
+            consumer.subscribe(["orders"])
+            assert consumer.poll(30) is not None
+        logs = "".join(spec.log_path.read_text() for spec in cluster.layout.members)
+    assert not re.findall(r"^import time:.* ((?:klamm|kio|javaproperties)\S*)$", logs, re.MULTILINE)

@@ -25,18 +25,11 @@ from klamm.deploy.node import launcher
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 sys.exit(launcher.main())
 """
-WITH_A_BRANCH = """
-import sys
-from klamm.deploy.node import launcher
-launcher._CONTROLLER = sys.argv[2]
-sys.exit(launcher.main())
-"""
 HOLDS_DICE = """
 import gc, importlib, os, random
-from klamm.deploy.node.node_imports import import_ahead, import_program, SERVERS
+from klamm.deploy.node.node_imports import import_program, SERVERS
 for program in SERVERS:
-    import_program(program)
-assert list(import_ahead(SERVERS))
+    import_program(program, testing=True)
 print(len(os.listdir("/proc/self/task")), *(
     one for one in gc.get_objects() if type(one) is random.Random and one is not random._inst
 ))
@@ -108,34 +101,6 @@ def test_exit_codes_are_reported(tmp_path: Path) -> None:
         stdout, status_pipe = _start(launcher, _order(tmp_path, "harness.fake_process"))
         with stdout, status_pipe:
             assert status_pipe.readline().startswith(b"refused ModuleNotFoundError")
-
-
-@pytest.mark.parametrize("program", ["harness.described_process", "harness.there_is_none"])
-@pytest.mark.slow
-def test_nodes_of_a_branch_are_like_all_others(tmp_path: Path, program: str) -> None:
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        # The orders are there before the launcher is. The last one waits while the others are forked.
-        nodes = [_start(ours, _order(tmp_path, each)) for each in (program, program, "harness.fake_process")]
-        command = [sys.executable, "-P", "-c", WITH_A_BRANCH, str(theirs.fileno()), program]
-        with subprocess.Popen(command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=ENVIRONMENT):
-            try:
-                ended = [_outcome(*node) for node in nodes[:2]]
-                assert _outcome(*nodes[2])[1].startswith(b"refused")
-                later = _outcome(*_start(ours, _order(tmp_path, program)))
-            finally:
-                ours.close()
-    if program == "harness.described_process":
-        assert ended == [later, later] and later[1] == b"ended %d" % EXIT_CODE
-    else:
-        assert ended == [(None, b"refused the launcher's branch has failed")] * 2
-
-
-def _outcome(stdout: BinaryIO, status_pipe: BinaryIO) -> tuple[object, bytes]:
-    """How a node has described itself, and its last status."""
-    with stdout, status_pipe:
-        printed = stdout.read()
-        return json.loads(printed)[0] if printed else None, status_pipe.read().splitlines()[-1]
 
 
 def test_a_launcher_with_a_thread_refuses_to_fork(tmp_path: Path) -> None:
