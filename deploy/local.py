@@ -30,7 +30,7 @@ from .machine.readiness import await_cluster, await_metadata, await_unfenced
 from .machine.registry_extra import check_registry_extra
 from .machine.security_files import ADMIN, APP
 from .machine.settings import sort_settings
-from .machine.waiting import WAIT_SECONDS_MAX, Condition, wait_until
+from .machine.waiting import WAIT_SECONDS_MAX, Check, Condition, eventually, wait_until
 from .owned_cluster import ClusterArguments, OwnedCluster
 from .spare_cluster import SPARE, can_be_spare
 
@@ -419,11 +419,21 @@ class LocalCluster:
         return self.observer.active_controller()
 
     def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `condition` until its result is true, and returns the result. It may be async, and it may assert.
+        """Calls `condition` until its result is true, and returns the result. The condition may be async.
 
-        :raises WaitTimeoutError: this took too long; the message has the last result or failed assertion
+        Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
+
+        :raises WaitTimeoutError: this took too long; the message has the last result
         """
         return wait_until(condition, timeout_s=timeout_s, what=what)
+
+    def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
+
+        :raises WaitTimeoutError: this took too long; the message has the last failed assertion
+        :raises TypeError: the check returned False, so it is a condition for `wait_until`
+        """
+        return eventually(check, timeout_s=timeout_s, what=what)
 
     # --- who may do what -----------------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from ..deploy.control.fault import Fault
     from ..deploy.local import LocalCluster
     from ..deploy.machine.errors import WaitTimeoutError
-    from ..deploy.machine.waiting import async_wait_until, wait_until
+    from ..deploy.machine.waiting import async_eventually, async_wait_until, eventually, wait_until
     from ..faults.fault_rule import Action, FaultRule, Selector
     from ..faults.seen_request import SeenPartition, SeenRequest
     from ..proto.client_warnings.catalog import ClientWarning, WarningKind
@@ -34,7 +34,7 @@ _LAZY = {
     "..deploy.control.fault": "Fault",
     "..deploy.local": "LocalCluster",
     "..deploy.machine.errors": "WaitTimeoutError",
-    "..deploy.machine.waiting": "async_wait_until wait_until",
+    "..deploy.machine.waiting": "async_eventually async_wait_until eventually wait_until",
     "..faults.fault_rule": "Action FaultRule Selector",
     "..faults.seen_request": "SeenPartition SeenRequest",
     "..proto.client_warnings.catalog": "ClientWarning WarningKind",
@@ -77,7 +77,9 @@ __all__ = [
     "Topic",
     "WaitTimeoutError",
     "WarningKind",
+    "async_eventually",
     "async_wait_until",
+    "eventually",
     "wait_until",
 ]
 

@@ -19,7 +19,7 @@ from ..deploy.local import LocalCluster
 from ..deploy.machine.client_settings import REGISTRY_CLIENT
 from ..deploy.machine.security_files import APP
 from ..deploy.machine.settings import as_texts
-from ..deploy.machine.waiting import Condition
+from ..deploy.machine.waiting import Check, Condition
 from ..faults.fault_rule import FaultRule, RequestFilter, Selector
 from ..faults.seen_request import SeenRequest
 from ..proto.client_warnings.catalog import ClientWarning
@@ -302,12 +302,23 @@ class Kit(Assertions):
             raise error.with_traceback(None) from None
 
     def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `condition` until its result is true, and returns the result. It may be async, and it may assert.
+        """Calls `condition` until its result is true, and returns the result. The condition may be async.
 
-        :raises WaitTimeoutError: this took too long; the message has the last result or failed assertion
+        Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
+
+        :raises WaitTimeoutError: this took too long; the message has the last result
         """
         __tracebackhide__ = True
         return self._client.waits.wait_until(condition, timeout_s, what)
+
+    def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
+
+        :raises WaitTimeoutError: this took too long; the message has the last failed assertion
+        :raises TypeError: the check returned False, so it is a condition for `wait_until`
+        """
+        __tracebackhide__ = True
+        return self._client.waits.eventually(check, timeout_s, what)
 
     # --- programs ------------------------------------------------------------------------------------------------
 
@@ -507,3 +518,8 @@ class AsyncKit(Twin[Kit]):
         """Like `Kit.wait_until`. The condition runs in the calling task."""
         __tracebackhide__ = True
         return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)
+
+    async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+        """Like `Kit.eventually`. The check runs in the calling task."""
+        __tracebackhide__ = True
+        return await self._kit._client.waits.async_eventually(check, timeout_s, what)

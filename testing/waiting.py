@@ -18,11 +18,12 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 from ..deploy.machine.polling import CANCELLED, WaitCancelled, monotonic, pause, pause_after
 from ..deploy.machine.waiting import (
     WAIT_SECONDS_MAX,
+    AssertionWait,
+    Check,
     Condition,
-    async_wait_until,
+    ConditionWait,
     blocked_loop_hint,
     timed_out,
-    wait_until,
 )
 from ..proto.errors import KafkaError, KafkaTimeoutError
 
@@ -81,13 +82,22 @@ class Waits:
     def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """See `Kit.wait_until`."""
         __tracebackhide__ = True
-        return wait_until(condition, timeout_s=min(timeout_s, self.timeout_s_max), what=what, check=self._check)
+        return ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run(self._check)
+
+    def eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
+        """See `Kit.eventually`."""
+        __tracebackhide__ = True
+        return AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run(self._check)
 
     async def async_wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """See `AsyncKit.wait_until`."""
         __tracebackhide__ = True
-        timeout_s = min(timeout_s, self.timeout_s_max)
-        return await async_wait_until(condition, timeout_s=timeout_s, what=what, check=self._check)
+        return await ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
+
+    async def async_eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
+        """See `AsyncKit.eventually`."""
+        __tracebackhide__ = True
+        return await AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
 
     def _checked(self, look: Callable[[], T]) -> Callable[[], T]:
         def checked() -> T:

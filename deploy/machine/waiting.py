@@ -1,21 +1,19 @@
-"""Waits for a condition that a user has written, and says on a time-out what it saw last.
+"""Repeats a function that a user has written until it succeeds. A timeout says what the function did last.
 
-A condition holds when its result is true. One that asserts holds when it gets through: a failed assertion means "not
-yet". So does a result of None, unless the function never returns a value.
+`wait_until` waits for a true result, and `eventually` waits until no assertion fails. Both have an async form.
 """
 
 from __future__ import annotations
 
 import contextlib
-import dis
 import inspect
 import reprlib
 import sys
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeAlias, TypeVar, cast
 
 from .errors import WaitTimeoutError
 from .polling import monotonic, pause_after, poll
@@ -25,113 +23,133 @@ if TYPE_CHECKING:
 
 WAIT_SECONDS_MAX: Final = 30.0
 _LAST_CHECK_SECONDS: Final = 1.0
-"""How long after the time-out an async condition may still take."""
+"""How long an async function may go on after the timeout."""
 
 T = TypeVar("T")
 Condition: TypeAlias = Callable[[], Awaitable[T | None] | T | None]
+Check: TypeAlias = Callable[[], Awaitable[T] | T]
 
 _SHORT: Final = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 300
 
 
-def wait_until(
-    condition: Condition[T],
-    *,
-    timeout_s: float = WAIT_SECONDS_MAX,
-    what: str = "",
-    check: Callable[[], None] = lambda: None,
-) -> T:
-    """Calls `condition` until it holds, and returns its result. `check` is called each time before, and ends the wait
-    if it raises.
+def wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    """Calls `condition` until its result is true, and returns that result. The condition may be async.
 
-    :raises WaitTimeoutError: this took too long
+    Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
+
+    :raises WaitTimeoutError: this took too long; the message has the last result
     :raises TypeError: the condition is async, and this thread runs an event loop, which the call would block
     """
     __tracebackhide__ = True
-    checks = _Checks(condition, timeout_s, what)
-    with contextlib.ExitStack() as stack:
-        runners: list[asyncio.Runner] = []
-
-        def holds() -> bool:
-            check()
-            with checks.noting_assertions():
-                result: object = condition()
-                if inspect.isawaitable(result):
-                    runners[:] = runners or [stack.enter_context(_runner_for(result))]
-                    result = runners[0].run(checks.awaited(result))
-                checks.note(result)
-            return checks.holds
-
-        poll(holds, deadline=checks.deadline)
-    return checks.outcome(blocked_loop_hint())
+    return ConditionWait[T](condition, timeout_s, what).run()
 
 
-async def async_wait_until(
-    condition: Condition[T],
-    *,
-    timeout_s: float = WAIT_SECONDS_MAX,
-    what: str = "",
-    check: Callable[[], None] = lambda: None,
-) -> T:
+def eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
+
+    Any other exception ends the wait.
+
+    :raises WaitTimeoutError: this took too long; the message has the last failed assertion
+    :raises TypeError: the check returned False, so it is a condition for `wait_until`; or it is async, and this thread
+        runs an event loop
+    """
+    __tracebackhide__ = True
+    return AssertionWait[T](check, timeout_s, what).run()
+
+
+async def async_wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
     """Like `wait_until`. The condition runs in the calling task, and other tasks run between its calls."""
     __tracebackhide__ = True
-    import asyncio
+    return await ConditionWait[T](condition, timeout_s, what).run_async()
 
-    checks = _Checks(condition, timeout_s, what)
-    while True:
-        check()
-        began = monotonic()
-        with checks.noting_assertions():
-            result = condition()
-            checks.note(await checks.awaited(result) if inspect.isawaitable(result) else result)
-        now = monotonic()
-        if checks.holds or now >= checks.deadline:
-            return checks.outcome()
-        paused = asyncio.Event()
-        with _call_later(pause_after(now - began), paused.set):
-            await paused.wait()
+
+async def async_eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    """Like `eventually`. The check runs in the calling task, and other tasks run between its calls."""
+    __tracebackhide__ = True
+    return await AssertionWait[T](check, timeout_s, what).run_async()
 
 
 def timed_out(timeout_s: float, what: str, last_seen: str) -> WaitTimeoutError:
-    """The error of every wait."""
+    """Returns the error that every kind of wait raises when it times out."""
     return WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for: {what}\nLast seen: {last_seen}")
 
 
 def blocked_loop_hint() -> str:
-    """A line for the message of a time-out, if this thread has kept an event loop from running."""
+    """Returns an extra line for the message of a timeout if this thread has blocked an event loop."""
     if not _runs_event_loop():
         return ""
     return "\nThis call blocked the event loop and all its tasks. In async code, use `await klamm.aio...` instead."
 
 
-class _Checks(Generic[T]):
-    """What the calls of a condition have shown so far."""
+class _Wait(ABC, Generic[T]):
+    """One wait. Subclasses decide which outcome of a call ends it."""
 
-    def __init__(self, condition: Condition[T], timeout_s: float, what: str) -> None:
-        if not callable(condition):
-            if inspect.iscoroutine(condition):
-                condition.close()
-            raise TypeError(f"wait_until needs a function, such as `lambda: ...`, but got {_SHORT.repr(condition)}")
-        self.deadline = monotonic() + timeout_s
-        self.holds = False
-        self._condition, self._timeout_s, self._what = condition, timeout_s, what
-        self._only_asserts = _only_asserts(condition)
+    _NAME: ClassVar[str]
+    _RETRIED: ClassVar[tuple[type[Exception], ...]] = ()
+    """The exceptions that mean "not yet"."""
+
+    def __init__(self, function: Callable[[], object], timeout_s: float, what: str) -> None:
+        if not callable(function):
+            if inspect.iscoroutine(function):
+                function.close()
+            raise TypeError(f"{self._NAME} needs a function, such as `lambda: ...`, but got {_SHORT.repr(function)}")
+        self._function, self._timeout_s, self._what = function, timeout_s, what
+        self._deadline = monotonic() + timeout_s
         self._result: Any = None
-        self._failure: AssertionError | None = None
+        self._failure: Exception | None = None
 
-    def note(self, result: object) -> None:
-        self._result, self._failure = result, None
-        self.holds = bool(result) or (result is None and self._only_asserts)
+    @abstractmethod
+    def _is_over(self) -> bool:
+        """True if the last call has succeeded."""
 
-    @contextlib.contextmanager
-    def noting_assertions(self) -> Iterator[None]:
-        try:
-            yield
-        except AssertionError as failure:
-            self._failure = failure
+    def run(self, before_call: Callable[[], None] = lambda: None) -> T:
+        """Blocks until a call succeeds. `before_call` can end the wait by raising an exception."""
+        __tracebackhide__ = True
+        with contextlib.ExitStack() as stack:
+            runners: list[asyncio.Runner] = []
 
-    async def awaited(self, result: Awaitable[object]) -> object:
-        """:raises WaitTimeoutError: the condition hangs"""
+            def call() -> bool:
+                __tracebackhide__ = True
+                before_call()
+                try:
+                    result = self._function()
+                    if inspect.isawaitable(result):
+                        runners[:] = runners or [stack.enter_context(self._runner_for(result))]
+                        result = runners[0].run(self._awaited(result))
+                    self._result, self._failure = result, None
+                except self._RETRIED as failure:
+                    self._failure = failure
+                return self._is_over()
+
+            if poll(call, deadline=self._deadline):
+                return cast(T, self._result)
+        raise self._error(self._last_seen() + blocked_loop_hint()) from self._failure
+
+    async def run_async(self, before_call: Callable[[], None] = lambda: None) -> T:
+        """Like `run`, but other tasks run between the calls."""
+        __tracebackhide__ = True
+        import asyncio
+
+        while True:
+            before_call()
+            began = monotonic()
+            try:
+                result = self._function()
+                self._result = await self._awaited(result) if inspect.isawaitable(result) else result
+                self._failure = None
+            except self._RETRIED as failure:
+                self._failure = failure
+            if self._is_over():
+                return cast(T, self._result)
+            if (now := monotonic()) >= self._deadline:
+                raise self._error(self._last_seen()) from self._failure
+            paused = asyncio.Event()
+            with _call_later(pause_after(now - began), paused.set):
+                await paused.wait()
+
+    async def _awaited(self, result: Awaitable[object]) -> object:
+        """:raises WaitTimeoutError: the function hangs"""
         import asyncio
 
         limit = asyncio.timeout(None)
@@ -143,25 +161,54 @@ class _Checks(Generic[T]):
 
         try:
             async with limit:
-                with _call_later(max(0.0, self.deadline - monotonic()) + _LAST_CHECK_SECONDS, expire):
+                with _call_later(max(0.0, self._deadline - monotonic()) + _LAST_CHECK_SECONDS, expire):
                     return await result
         except TimeoutError:
             if not limit.expired():
                 raise
-            raise self._error("the condition did not return") from None
+            raise self._error("the function did not return") from None
         finally:
             is_running = False
 
-    def outcome(self, hint: str = "") -> T:
-        __tracebackhide__ = True
-        if self.holds:
-            return self._result  # type: ignore[no-any-return]
+    def _runner_for(self, result: Awaitable[object]) -> asyncio.Runner:
+        import asyncio
+
+        if _runs_event_loop():
+            if inspect.iscoroutine(result):
+                result.close()
+            raise TypeError(f"in async code, wait for an async function with `await klamm.aio.{self._NAME}(...)`")
+        return asyncio.Runner(loop_factory=asyncio.new_event_loop)  # with a factory, it leaves the thread's loop alone
+
+    def _last_seen(self) -> str:
         if self._failure is not None:
-            raise self._error(f"{str(self._failure) or 'an assertion failed'}{hint}") from self._failure
-        raise self._error(f"it returned {_SHORT.repr(self._result)}{hint}")
+            return str(self._failure) or "an assertion failed"
+        if self._result is None:
+            return "it returned None. If the function only asserts, use `eventually` instead of `wait_until`."
+        return f"it returned {_SHORT.repr(self._result)}"
 
     def _error(self, last_seen: str) -> WaitTimeoutError:
-        return timed_out(self._timeout_s, self._what or _place_of(self._condition), last_seen)
+        return timed_out(self._timeout_s, self._what or _place_of(self._function), last_seen)
+
+
+class ConditionWait(_Wait[T]):
+    """Waits for a true result."""
+
+    _NAME = "wait_until"
+
+    def _is_over(self) -> bool:
+        return bool(self._result)
+
+
+class AssertionWait(_Wait[T]):
+    """Waits for a call in which no assertion fails."""
+
+    _NAME = "eventually"
+    _RETRIED = (AssertionError,)
+
+    def _is_over(self) -> bool:
+        if self._result is False:  # otherwise `eventually(lambda: a == b)` would pass without checking anything
+            raise TypeError("the check returned False; make it assert, or wait for a true result with `wait_until`")
+        return self._failure is None
 
 
 @contextlib.contextmanager
@@ -184,52 +231,14 @@ def _call_later(seconds: float, callback: Callable[[], object]) -> Iterator[None
         timer.cancel()
 
 
-def _runner_for(result: Awaitable[object]) -> asyncio.Runner:
-    import asyncio
-
-    if _runs_event_loop():
-        if inspect.iscoroutine(result):
-            result.close()
-        raise TypeError("in async code, wait for an async condition with `await klamm.aio.wait_until(...)`")
-    return asyncio.Runner(loop_factory=asyncio.new_event_loop)  # with a factory, it leaves the thread's loop alone
-
-
 def _runs_event_loop() -> bool:
     module = sys.modules.get("asyncio")
     return module is not None and module._get_running_loop() is not None
 
 
-def _only_asserts(condition: Callable[..., object]) -> bool:
-    """True for a function that returns no value, and for a call of something like `mock.assert_called`.
-
-    A result of None cannot tell: `lambda: cluster.leader_of("orders")` has it, too, and means "not yet".
-    """
-    function = _function_of(condition)
-    code = getattr(function, "__code__", None)
-    if getattr(function, "__name__", "").startswith("assert"):
-        return True
-    if code is None:
-        return False
-    if code.co_name == "<lambda>":
-        return any(name.startswith("assert") for name in code.co_names)
-    return not any(_returns_value(before, step) for before, step in pairwise(dis.get_instructions(code)))
-
-
-def _returns_value(before: dis.Instruction, step: dis.Instruction) -> bool:
-    if step.opname == "RETURN_CONST":
-        return step.argval is not None
-    is_none = before.opname == "LOAD_CONST" and before.argval is None and not step.is_jump_target
-    return step.opname == "RETURN_VALUE" and not is_none
-
-
-def _function_of(condition: Callable[..., object]) -> Callable[..., object]:
-    """Looks through `functools.partial` and decorators."""
-    while isinstance(condition, partial):
-        condition = condition.func
-    return inspect.unwrap(condition)  # type: ignore[no-any-return]
-
-
-def _place_of(condition: Callable[..., object]) -> str:
-    """Says which condition it is, for those without a name."""
-    code = getattr(_function_of(condition), "__code__", None)
+def _place_of(function: Callable[..., object]) -> str:
+    """Says where a function is defined, for waits that have no description."""
+    while isinstance(function, partial):
+        function = function.func
+    code = getattr(inspect.unwrap(function), "__code__", None)
     return "the condition" if code is None else f"the condition in {code.co_filename}, line {code.co_firstlineno}"

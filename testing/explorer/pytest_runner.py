@@ -98,7 +98,7 @@ class _ItemRunner:
 def _failure_of(error: BaseException, test_name: str) -> Failure:
     kind = _kind_of(error, test_name)
     if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
-        error = error.__cause__  # what `wait_until` has waited for says more than that it has
+        error = error.__cause__  # the assertion that `eventually` waited for says more than the timeout
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
     return Failure(kind, str(error) if is_plain else f"{type(error).__name__}: {error}")
 

@@ -155,14 +155,18 @@ def test_a_dead_letter_waits_for_its_topic_and_the_status_says_why(klamm: Kit) -
     with worker() as consumer:
         next(consumer).reject("no mailbox")
     klamm.wait_until(lambda: "does not exist" in queue.progress()["mails", 0].problem)
-    klamm.wait_until(lambda: "dead letters of the share group 'mailers' wait" in command(klamm, "klamm status"))
+
+    def status_has(text: str, *, expected: bool) -> None:
+        assert (text in command(klamm, "klamm status")) == expected
+
+    klamm.eventually(lambda: status_has("dead letters of the share group 'mailers' wait", expected=True))
     command(klamm, "klamm configs alter errors.deadletterqueue.auto.create.topics.enable=true")
     try:
         queue.wait_drained()
     finally:
         command(klamm, "klamm configs alter --delete-config errors.deadletterqueue.auto.create.topics.enable")
     assert [letter.offset for letter in queue.dead_letters()] == [0]
-    klamm.wait_until(lambda: "dead letters" not in command(klamm, "klamm status"))
+    klamm.eventually(lambda: status_has("dead letters", expected=False))
 
 
 def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None:

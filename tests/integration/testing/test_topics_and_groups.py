@@ -6,6 +6,7 @@ import asyncio
 import os
 import threading
 from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 from klamm.client import Admin, Consumer, KafkaError, Producer, TopicPartition
@@ -144,6 +145,7 @@ def test_the_twins_let_other_tasks_run_and_can_be_cancelled(klamm: Kit) -> None:
         never = asyncio.create_task(klamm.aio.group("nobody").wait_caught_up(timeout_s=1000))
         seeded = await orders.seed(["a", "b"])
         assert await klamm.aio.wait_until(waiting.done)
+        assert await klamm.aio.eventually(Mock(side_effect=[AssertionError(), 7])) == 7
         assert await waiting == seeded
         never.cancel()
         with pytest.raises(WaitTimeoutError, match="blocked the event loop"):

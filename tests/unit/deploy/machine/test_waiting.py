@@ -1,4 +1,4 @@
-"""`wait_until` passes only when its condition holds, always ends, and says what it saw."""
+"""`wait_until` and `eventually` pass only when their function succeeds, always end, and say what they saw."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.polling import monotonic
-from klamm.deploy.machine.waiting import async_wait_until, wait_until
+from klamm.deploy.machine.waiting import async_eventually, async_wait_until, eventually, wait_until
 from klamm.transport.real_time import wall_time
 
 
@@ -22,7 +22,13 @@ def in_a_task(condition: Callable[[], Any], **options: Any) -> Any:
     return asyncio.run(async_wait_until(condition, **options))
 
 
+def eventually_in_a_task(check: Callable[[], Any], **options: Any) -> Any:
+    return asyncio.run(async_eventually(check, **options))
+
+
 both = pytest.mark.parametrize("wait", [wait_until, in_a_task])
+both_eventually = pytest.mark.parametrize("wait", [eventually, eventually_in_a_task])
+all_waits = pytest.mark.parametrize("wait", [wait_until, in_a_task, eventually, eventually_in_a_task])
 
 
 @pytest.fixture(params=["freezegun", "time_machine"])
@@ -53,7 +59,22 @@ def test_an_async_condition_is_awaited(wait: Callable[..., Any]) -> None:
 
 
 @both
-def test_a_condition_may_assert(wait: Callable[..., Any]) -> None:
+def test_a_condition_that_only_returns_none_times_out_and_points_to_eventually(wait: Callable[..., Any]) -> None:
+    def only_asserts() -> None:
+        assert True
+
+    with pytest.raises(WaitTimeoutError, match=r"it returned None.*`eventually`"):
+        wait(only_asserts, timeout_s=0)
+
+
+@both
+def test_a_failed_assertion_ends_the_wait_for_a_condition(wait: Callable[..., Any]) -> None:
+    with pytest.raises(AssertionError):
+        wait(Mock(side_effect=[AssertionError(), True]))
+
+
+@both_eventually
+def test_eventually_repeats_a_check_until_no_assertion_fails(wait: Callable[..., Any]) -> None:
     calls = count()
 
     def check() -> None:
@@ -61,69 +82,29 @@ def test_a_condition_may_assert(wait: Callable[..., Any]) -> None:
         assert number == 2
 
     assert wait(check) is None
-    with pytest.raises(WaitTimeoutError, match=r"waiting for: two\nLast seen: assert 3 == 2"):
+    with pytest.raises(WaitTimeoutError, match=r"waiting for: two\nLast seen: assert 3 == 2") as raised:
         wait(check, timeout_s=0, what="two")
+    assert isinstance(raised.value.__cause__, AssertionError)
 
 
-def asserts_in_a_block(value: object) -> None:
-    with contextlib.nullcontext():
-        for _ in range(2):
-            assert value is None
+@both_eventually
+def test_eventually_awaits_an_async_check_and_returns_its_result(wait: Callable[..., Any]) -> None:
+    assert wait(AsyncMock(side_effect=[AssertionError(), []])) == []
 
 
-async def asserts_later(value: object) -> None:
-    await asyncio.sleep(0)
-    assert value is None
+@both_eventually
+def test_eventually_refuses_a_condition_that_is_false(wait: Callable[..., Any]) -> None:
+    with pytest.raises(TypeError, match="wait_until"):
+        wait(lambda: 1 == 2)
 
 
-def finds(value: object) -> object:
-    assert value is None
-    return value
-
-
-def finds_by_a_branch(value: object) -> object:
-    return 1 if value else None
-
-
-def finds_or_gives_none(value: object) -> object:
-    return value or None
-
-
-def waits_without_a_result(value: object) -> None:
-    return None
-
-
-called = Mock()
-called()
-
-
-@pytest.mark.parametrize(
-    ("condition", "holds"),
-    [
-        (partial(asserts_in_a_block, None), True),
-        (partial(asserts_later, None), True),
-        (called.assert_called_once, True),
-        (lambda: called.assert_called_with(), True),
-        (partial(finds, None), False),
-        (partial(finds_by_a_branch, None), False),
-        (partial(finds_or_gives_none, None), False),
-        (partial(waits_without_a_result, None), True),
-        (lambda: {}.get("missing"), False),
-        (partial({}.get, "missing"), False),
-    ],
-)
-def test_none_means_not_yet_unless_the_function_has_no_result(condition: Callable[[], Any], holds: bool) -> None:
-    with contextlib.nullcontext() if holds else pytest.raises(WaitTimeoutError, match="it returned None"):
-        wait_until(condition, timeout_s=0)
-
-
-@both
+@all_waits
 def test_other_errors_end_the_wait(wait: Callable[..., Any]) -> None:
     with pytest.raises(ZeroDivisionError):
         wait(lambda: 1 / 0)
 
 
-@both
+@all_waits
 def test_a_value_in_place_of_a_function_is_refused(wait: Callable[..., Any]) -> None:
     with pytest.raises(TypeError, match=r"needs a function, such as `lambda: \.\.\.`, but got True"):
         wait(1 == 1)
@@ -132,7 +113,9 @@ def test_a_value_in_place_of_a_function_is_refused(wait: Callable[..., Any]) -> 
 def test_a_blocking_wait_in_a_task_points_to_its_twin() -> None:
     async def main() -> None:
         with pytest.raises(TypeError, match=r"await klamm\.aio\.wait_until"):
-            wait_until(partial(asserts_later, None))
+            wait_until(asyncio.Event().wait)
+        with pytest.raises(TypeError, match=r"await klamm\.aio\.eventually"):
+            eventually(asyncio.Event().wait)
         with pytest.raises(WaitTimeoutError, match="blocked the event loop"):
             wait_until(lambda: False, timeout_s=0)
 
@@ -155,5 +138,5 @@ def test_waits_end_while_time_is_stopped(stop_time: Callable[[], Any], monkeypat
         for wait in (wait_until, in_a_task):
             with pytest.raises(WaitTimeoutError, match="it returned False"):
                 wait(lambda: False, timeout_s=0.03)
-            with pytest.raises(WaitTimeoutError, match="the condition did not return"):
+            with pytest.raises(WaitTimeoutError, match="the function did not return"):
                 wait(asyncio.Event().wait, timeout_s=0.01)

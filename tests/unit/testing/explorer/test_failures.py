@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from klamm.deploy.machine.waiting import wait_until
+from klamm.deploy.machine.waiting import eventually
 from klamm.testing import WaitTimeoutError
 from klamm.testing.bad_record import BadRecord
 from klamm.testing.delivery_checks import Item, Side, check_counts
@@ -18,7 +18,7 @@ def test_a_check_that_waits_in_vain_for_a_bad_record_to_go_shows_no_stuck_progra
 ) -> None:
     orders, invoices = Side("orders", [Item(1), Item(2)]), Side("invoices", [Item(each) for each in results])
     with pytest.raises(WaitTimeoutError) as raised:
-        wait_until(lambda: check_counts(orders, invoices, may_repeat=True), timeout_s=0)
+        eventually(lambda: check_counts(orders, invoices, may_repeat=True), timeout_s=0)
     run = Run(failure=_failure_of(raised.value, "test"), fired=(BadRecord("orders", "malformed"),))
     assert (excuse_for(run) is not None) == is_excused
     assert " has no " in headline(run)
