@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from cachetools import TLRUCache
+
 from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
 from ..proto.errors import KafkaError
@@ -22,7 +24,6 @@ from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
 from ..transport.shielding import shielded
 from .brokers import Brokers, Caller, Credentials, LoginRefusedError
 from .errors import Code, RegistryError
-from .expiring import Expiring
 
 logger = logging.getLogger(__name__)
 
@@ -45,8 +46,10 @@ class Logins:
         self._cache_s = cache_s
         self._now_s = monotonic_s
         self._key = secrets.token_bytes(32)
-        self._outcomes: Expiring[bytes, Caller | str] = Expiring(_LOGINS_MAX)  # a text: why it was refused
-        self._counted: Expiring[bytes, bool] = Expiring(_LOGINS_MAX)  # wrong ones that the rate limit knows of
+        # The caller, or the reason for the refusal, and when the entry expires.
+        self._outcomes = TLRUCache[bytes, tuple[Caller | str, float]](_LOGINS_MAX, lambda _, v, __: v[1], monotonic_s)
+        # When the rate limit forgets each wrong login that it has counted.
+        self._counted = TLRUCache[bytes, float](_LOGINS_MAX, lambda _, until_s, __: until_s, monotonic_s)
         self._under_way: dict[bytes, asyncio.Task[Caller | str]] = {}
         self._places = asyncio.Semaphore(_CHECKS_AT_ONCE_MAX)
         self._rate_limit = LoginRateLimit()
@@ -65,7 +68,8 @@ class Logins:
         attempt = Attempt(self._now_s(), credentials.user[:_USER_LENGTH_MAX] or digest.hex(), host)
         if self._rate_limit.must_wait(attempt):
             raise _too_many()
-        outcome = self._outcomes.get(digest, attempt.time_s) or await self._check_once(digest, credentials, attempt)
+        cached = self._outcomes.get(digest)
+        outcome = cached[0] if cached else await self._check_once(digest, credentials, attempt)
         if isinstance(outcome, str):
             raise RegistryError(Code.UNAUTHORIZED, outcome)
         return outcome
@@ -81,7 +85,7 @@ class Logins:
     async def _check(self, digest: bytes, credentials: Credentials, attempt: Attempt) -> Caller | str:
         async with self._places:
             attempt = attempt._replace(time_s=self._now_s())
-            is_new = not self._counted.get(digest, attempt.time_s)
+            is_new = digest not in self._counted
             if is_new and not self._rate_limit.admit(attempt):
                 raise _too_many()
             try:
@@ -94,15 +98,15 @@ class Logins:
                 self._log.warning("registry_login_not_checked error=%s", error)
                 raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the login now; try again") from None
         self._rate_limit.succeeded(attempt)
-        self._counted.discard(digest)
-        self._outcomes.put(digest, caller, attempt.time_s + self._cache_s)
+        self._counted.pop(digest, None)
+        self._outcomes[digest] = caller, attempt.time_s + self._cache_s
         return caller
 
     def _note_failure(self, digest: bytes, credentials: Credentials, attempt: Attempt, why: str, is_new: bool) -> None:
         self.failures += 1
-        self._outcomes.put(digest, why, attempt.time_s + min(self._cache_s, REFUSAL_S_MAX))
+        self._outcomes[digest] = why, attempt.time_s + min(self._cache_s, REFUSAL_S_MAX)
         if is_new:
-            self._counted.put(digest, True, attempt.time_s + WINDOW_S)
+            self._counted[digest] = attempt.time_s + WINDOW_S
         user = credentials.user[:_USER_LENGTH_MAX]
         self._log.warning("registry_login_failed user=%r address=%s reason=%s", user, attempt.address, why)
 

@@ -14,6 +14,8 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
+from cachetools import TLRUCache
+
 from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import CLUSTER_NAME, Operation, ResourceType
 from ..proto.errors import KafkaError
@@ -21,7 +23,6 @@ from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from .access import Action
 from .brokers import Brokers, Caller, Right
 from .errors import Code, RegistryError
-from .expiring import Expiring
 from .logins import REFUSAL_S_MAX
 from .middleware import CALLER
 from .subjects import split
@@ -63,7 +64,10 @@ class ClusterAccess:
         self._brokers = brokers
         self._cache_s = cache_s
         self._now_s = monotonic_s
-        self._decisions: Expiring[tuple[Caller, Right], bool] = Expiring(_DECISIONS_MAX)
+        # Whether the caller holds the right, and when the entry expires.
+        self._decisions = TLRUCache[tuple[Caller, Right], tuple[bool, float]](
+            _DECISIONS_MAX, lambda _, v, __: v[1], monotonic_s
+        )
         self._log = BoundedLog(logger)
 
     async def allowed(
@@ -84,7 +88,7 @@ class ClusterAccess:
     async def _held(self, caller: Caller, choices: Collection[tuple[Right, ...]]) -> set[Right]:
         """Rights that the caller has. The brokers are asked only about choices of which none is known to be held."""
         now_s = self._now_s()
-        known = {right: self._decisions.get((caller, right), now_s) for rights in choices for right in rights}
+        known = {right: self._decisions.get((caller, right), (None,))[0] for rights in choices for right in rights}
         open_choices = (rights for rights in choices if not any(map(known.get, rights)))
         asked = list({right for rights in open_choices for right in rights if known[right] is None})
         try:
@@ -95,5 +99,5 @@ class ClusterAccess:
         for right, is_held in zip(asked, answers, strict=True):
             known[right] = is_held
             lifetime_s = self._cache_s if is_held else min(self._cache_s, REFUSAL_S_MAX)
-            self._decisions.put((caller, right), is_held, now_s + lifetime_s)
+            self._decisions[caller, right] = is_held, now_s + lifetime_s
         return {right for right, is_held in known.items() if is_held}

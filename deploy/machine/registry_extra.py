@@ -8,7 +8,7 @@ from typing import Final
 
 from .errors import DeployError
 
-_PACKAGES: Final = ("starlette", "uvicorn", "fastavro", "grpc_tools", "jsonschema")
+_PACKAGES: Final = ("starlette", "uvicorn", "fastavro", "grpc_tools", "jsonschema", "cachetools")
 
 
 @cache

@@ -2,6 +2,9 @@
 
 They speak Kafka's protocol, and not gRPC as `klamm` does. A script names a listener for Kafka clients and has the login
 for that one. The listener GRPC may be closed to the script's container, or know it as another user.
+
+They do not use kafka-python's admin client. It has no quotas, cannot address the default settings of all brokers,
+reports the settings of a missing topic as empty, and drops the broker's explanation when an ACL is refused.
 """
 
 from typing import Final

@@ -11,7 +11,6 @@ from klamm.proto.errors import NodeNotReadyError
 from klamm.registry.access import Action
 from klamm.registry.brokers import Caller, Right
 from klamm.registry.errors import Code, RegistryError
-from klamm.registry.expiring import Expiring
 from klamm.registry.middleware import CALLER
 from klamm.registry.rights import ClusterAccess, rights_for
 
@@ -72,10 +71,3 @@ def test_without_brokers_no_right_outlasts_the_cache() -> None:
     with pytest.raises(RegistryError) as raised:
         cluster.readable(10)
     assert raised.value.code is Code.UNAVAILABLE
-
-
-def test_a_full_cache_drops_its_oldest_entry() -> None:
-    cache: Expiring[str, int] = Expiring(2)
-    for number, key in enumerate("abc"):
-        cache.put(key, number, until_s=1)
-    assert [cache.get(key, 0) for key in "abc"] == [None, 1, 2]
