@@ -95,7 +95,7 @@ class ShareOracle:
             return
         number, member_id, now_ms = led.name.partition, builder._demand.member_id, self._now_ms()
         deliveries, values = self._epochs[number, led.state.state_epoch], values_of(acquisition)
-        if number not in self._sessions.get((led._share_manager, member_id), ()):
+        if number not in self._sessions.get((led._manager, member_id), ()):
             self._report("S8", f"{member_id} got records of partition {number}, which is not in its session")
         for first_offset, last_offset, count in acquisition.ranges:
             for offset in range(first_offset, last_offset + 1):
@@ -103,7 +103,7 @@ class ShareOracle:
                 job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
                 self._check(job, deliveries.get(offset), member_id, count)
                 deliveries[offset] = Delivery(
-                    job, led._share_manager, member_id, count, now_ms + self._rules.lock_duration_ms
+                    job, led._manager, member_id, count, now_ms + self._rules.lock_duration_ms
                 )
                 job.next_count = count
                 job.is_archived |= count >= self._rules.delivery_count_limit
