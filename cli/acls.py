@@ -50,8 +50,8 @@ PatternName = Annotated[
     str,
     typer.Option(
         "--resource-pattern-type",
-        help="literal: the names are whole names. prefixed: they are the beginnings of names. To list and remove also "
-        "any (literal or prefixed) and match (all that apply to a resource with this name).",
+        help="literal: the names match exactly. prefixed: they are prefixes. List and remove also accept any "
+        "(literal or prefixed) and match (all that apply to a resource with this name).",
     ),
 ]
 AllowPrincipals = Annotated[
@@ -147,7 +147,7 @@ def add_acls(
         parse_role(chosen, operation or [], producer, consumer, idempotent),
     )
     if not new:
-        raise typer.BadParameter("say who: use --allow-principal or --deny-principal")
+        raise typer.BadParameter("no principal was given; use --allow-principal or --deny-principal")
     check_new(new)
     with connected_admin(bootstrap_servers) as admin:
         admin.create_acls(new)
@@ -185,7 +185,7 @@ def remove_acls(
         parse_role(chosen, operation or [], producer, consumer, idempotent),
     )
     if not named and (operation or producer or consumer or allow_host or deny_host):
-        raise typer.BadParameter("say whose ACLs: use --allow-principal or --deny-principal")
+        raise typer.BadParameter("no principal was given; use --allow-principal or --deny-principal")
     wanted = filters(chosen, pattern_type, named)
     with connected_admin(bootstrap_servers) as admin:
         meant = list(dict.fromkeys(entry for each in wanted for entry in admin.describe_acls(each)))

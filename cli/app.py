@@ -56,7 +56,7 @@ COMMANDS: Final = (
     LazyCommand("features", "features:commands", "Show and change the version of the metadata."),
     LazyCommand("broker", "brokers:commands", "Kill, pause, start or replace a broker."),
     LazyCommand("controller", "controllers:commands", "Kill, pause, start, add or remove a controller."),
-    LazyCommand("fault", "fault:commands", "Aim faults at requests in a test cluster."),
+    LazyCommand("fault", "fault:commands", "Inject faults into requests in a test cluster."),
     LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
     LazyCommand("node", "node:commands", "Format and run a node on a server, and print sample files."),
     LazyCommand("certs", "certs:commands", "Create certificates for nodes and clients."),

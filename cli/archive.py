@@ -51,7 +51,7 @@ def backup(
         copied = asyncio.run(back_up(directory, topics or (), print, with_credentials=with_credentials, **settings))
     say(f"Copied {count_of(copied.records, 'record')} of {count_of(copied.topics, 'topic')} to {directory}.")
     if copied.may_lack_topics:
-        say("The cluster has ACLs. Unless this is a super user, the backup lacks what the user may not describe.")
+        say("The cluster has ACLs. Unless you are a super user, the backup lacks whatever you may not describe.")
     for topic, earlier in copied.renamed.items():
         say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
     if with_credentials and not copied.passwords:
@@ -70,7 +70,7 @@ def backup(
         )
     if copied.may_lack_deletions:
         say(
-            f"The last backup of {', '.join(copied.may_lack_deletions)} is longer ago than delete.retention.ms, so a "
+            f"The last backup of {', '.join(copied.may_lack_deletions)} is older than delete.retention.ms, so a "
             "restore may bring back keys that were deleted. A backup into a new directory has none of them."
         )
     if copied.manifest_damage:
@@ -95,8 +95,8 @@ def restore(
         bool,
         typer.Option(
             "--with-rights",
-            help="Bring back ACLs, passwords and quotas into a cluster that is in use, also those that were taken away "
-            "since the backup.",
+            help="Bring back ACLs, passwords and quotas into a cluster that is in use, including those that were "
+            "revoked since the backup.",
         ),
     ] = False,
     without_schemas: WithoutSchemas = False,
@@ -121,9 +121,9 @@ def restore(
         f"{count_of(restored.quotas, 'quota')} and {count_of(restored.passwords, 'password')}."
     )
     if restored.rights_back:
-        say("\n  ".join(("These rights are back:", *restored.rights_back)))
+        say("\n  ".join(("These rights were restored:", *restored.rights_back)))
     if restored.rights_left_out:
-        say("\n  ".join(("These were left out, because they may have been taken away:", *restored.rights_left_out)))
+        say("\n  ".join(("These were left out, because they may have been revoked:", *restored.rights_left_out)))
         say("ACLs among them do not protect the restored topics. To bring all back, run this again with --with-rights.")
     if restored.users:
         say(
@@ -144,7 +144,7 @@ def restore(
         )
     if restored.may_lack_deletions:
         say(
-            f"In {', '.join(restored.may_lack_deletions)}, keys may be back that were deleted: two backups were "
+            f"In {', '.join(restored.may_lack_deletions)}, deleted keys may have come back: two backups were "
             "further apart than delete.retention.ms."
         )
     if restored.has_old_offsets:

@@ -1,4 +1,4 @@
-"""Arguments that several commands take, and how to read them. Mistakes raise `typer.BadParameter`."""
+"""Arguments that several commands take, and their parsers. Invalid values raise `typer.BadParameter`."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def reading_option(option: str) -> Iterator[None]:
 
 
 def now_ms() -> int:
-    """The time from which "-1h" counts back."""
+    """Returns the time that a relative time such as "-1h" is counted from."""
     return int(time.time() * 1000)
 
 
@@ -86,7 +86,7 @@ def parse_state(text: str, states: Sequence[str]) -> str:
 
 
 def parse_choice(text: str, choices: Sequence[str], option: str) -> str:
-    """Returns the choice that differs at most in case. :raises typer.BadParameter: there is none"""
+    """Returns the choice that matches the text, ignoring case. :raises typer.BadParameter: there is none"""
     for choice in choices:
         if choice.lower() == text.lower():
             return choice

@@ -165,8 +165,8 @@ def maintenance(
 ) -> None:
     """Keep leaderships away from a broker.
 
-    Use it while you work on the machine. The broker stays in sync, and clients go on with the others. Nothing moves for
-    good. This works on any cluster.
+    Use it while you work on the machine. The broker stays in sync, and clients go on with the others. No replica is
+    moved. This works on any cluster.
     """
     number, wanted = parse_node(broker, BROKER, "BROKER"), switch is Switch.on
     with connected_admin(bootstrap_servers) as admin:
@@ -185,7 +185,7 @@ def maintenance(
 def may_stop(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None:
     """Say whether a broker can stop while clients go on writing. The exit code is 1 if not.
 
-    It can if every partition keeps min.insync.replicas and a replica without damage, and the controllers their
+    It can if every partition keeps min.insync.replicas and a replica without damage, and the controllers keep their
     majority. This works on any cluster.
     """
     number = parse_node(broker, BROKER, "BROKER")

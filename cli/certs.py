@@ -95,7 +95,7 @@ def create_client(
     out: Out = None,
     folder: Folder = _FOLDER,
 ) -> None:
-    """Create key and certificate of a client. It is not good for a node."""
+    """Create key and certificate of a client. A node cannot use it."""
     with client_errors():
         authority = _authority(folder)
         if out is None and "/" in name:
@@ -112,7 +112,7 @@ def create_client(
 
 @commands.command("show")
 def show(file: Annotated[Path, typer.Argument(help="A PEM file.")]) -> None:
-    """Show the names in certificates, and until when they are valid."""
+    """Show the names in certificates, and when they expire."""
     from ..transport.tls.pem import read_certificates
 
     with client_errors():

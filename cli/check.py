@@ -1,4 +1,4 @@
-"""`klamm check -- COMMAND`: the explorer around a test of any language, with a cluster of its own."""
+"""`klamm check -- COMMAND`: runs the fault explorer on a test in any language, with a cluster of its own."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def check(
         Texts, _each("--run", "LINE", "A program that runs beside the test, and is killed and restarted by faults.")
     ] = None,
     topics: Annotated[Texts, _each("--topic", "TEXT", 'A topic for each run, as in "orders partitions=3".')] = None,
-    variables: Annotated[Texts, _each("--env", "NAME", "A further variable that gets the address.")] = None,
+    variables: Annotated[Texts, _each("--env", "NAME", "Another environment variable to set to the address.")] = None,
     settings: Annotated[Texts, _each("--setting", "NAME=VALUE", "A setting of the cluster.")] = None,
     brokers: Annotated[int, typer.Option(min=1, max=100, help="The number of brokers.")] = 3,
-    seconds: Annotated[float | None, typer.Option(help="Begin no run after this time. Default: 60.")] = None,
+    seconds: Annotated[float | None, typer.Option(help="Do not start new runs after this time. Default: 60.")] = None,
     runs: Annotated[int | None, typer.Option(help="Try at most this many faults.")] = None,
     seeds: Annotated[int, typer.Option(help="The number of mixtures of faults.")] = SEEDS_DEFAULT,
     seed: Annotated[int, typer.Option(help="The seed of the first mixture.")] = 0,
@@ -92,7 +92,7 @@ def check(
 
 
 def _parsed(parse: Callable[[list[str]], T], texts: Texts, option: str, example: str) -> T:
-    """The messages of these parsers speak of pytest's configuration file."""
+    """Parses an option. The parser's own error message is replaced, because it refers to pytest's configuration."""
     for text in texts or ():
         try:
             parse([text])
@@ -109,7 +109,7 @@ def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) ->
 
 
 def _applicable(options: Options, has_programs: bool) -> Options:
-    """Two kinds of faults have failures that are excused, and an exit code alone does not tell those from bugs."""
+    """Leaves out the two kinds of faults that may fail a correct test. An exit code cannot tell that from a bug."""
     unclear = {"bad_record"} if not options.inputs else set()
     unclear |= set() if has_programs else {"refusal"}
     return replace(options, families=options.families - (unclear - options.named))

@@ -1,8 +1,8 @@
-"""Which cluster a command talks to: the one rule for all commands that can reach any cluster.
+"""Chooses the cluster that a command talks to. The rule is the same for all commands that can reach any cluster.
 
-What is on the command line decides. Otherwise, up to three things name a cluster: the current profile, the variable
-KLAMM_BOOTSTRAP_SERVERS, and the folder .klamm. None of them comes before the others: if they differ, the command is
-refused, because a user who has forgotten one would change the wrong cluster.
+An option on the command line takes precedence. Otherwise, up to three things can name a cluster: the current profile,
+the variable KLAMM_BOOTSTRAP_SERVERS, and the folder .klamm. If they disagree, the command is refused, because a user
+who has forgotten one of them would change the wrong cluster.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from .terminal.output import SERVERS_VARIABLE
 class _Source(NamedTuple):
     what: str
     servers: str
-    option: str  # that chooses it
+    option: str  # the option that selects this cluster
     other_addresses: str = ""
 
 
@@ -86,7 +86,7 @@ def _are_one(one: _Source, other: _Source) -> bool:
 
 
 def share_a_broker(one: str, other: str) -> bool:
-    """True if they have an address in common. Nothing is asked of the clusters, which may be down."""
+    """True if the two have an address in common. The clusters are not contacted, because they may be down."""
     return not _addresses(one).isdisjoint(_addresses(other))
 
 

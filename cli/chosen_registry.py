@@ -1,8 +1,8 @@
-"""Which schema registry a command talks to, and with which login.
+"""Chooses the schema registry that a command talks to, and the login to use.
 
---registry-url decides. Otherwise it is the registry of the chosen cluster (`chosen_cluster.py`), or the one in
-KLAMM_REGISTRY_URL; if these differ, the command is refused. A password goes only to the registry that is named beside
-it, and never over plain HTTP to another machine.
+--registry-url takes precedence. Otherwise it is the registry of the chosen cluster (`chosen_cluster.py`), or the one in
+KLAMM_REGISTRY_URL; if these differ, the command is refused. A password goes only to the registry that it was configured
+for, and never over plain HTTP to another machine.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def subject_errors(client: RegistryClient, subject: str | None) -> Iterator[None
 
 
 def note_similar_subject(client: RegistryClient, subject: str | None) -> None:
-    """For commands that also take a subject without versions, so that a mistyped name is no error."""
+    """Points out a similar subject. Some commands accept a new subject, so a typo would go unnoticed."""
     if subject and (question := suggestion(client, subject)):
         say(printable(f"Note: {subject} has no versions. {question}"), sys.stderr)
 
@@ -127,7 +127,7 @@ def registry_settings(url: str | None, servers: str | None, profile: str | None)
 
 
 def _registry_of_cluster(servers: str | None, profile: str | None) -> str | None:
-    """Also chooses the file with the login."""
+    """Returns the registry of the chosen cluster, and selects the file with its login."""
     if remote_servers(servers, profile) is None and exists(FOLDER):
         bootstrap_servers_here()
         return ",".join(StandingCluster.load(FOLDER).layout.registry_urls) or None
@@ -136,7 +136,7 @@ def _registry_of_cluster(servers: str | None, profile: str | None) -> str | None
 
 
 def _variable(servers: str | None) -> str | None:
-    """The two variables belong together, so this one does not count for another cluster."""
+    """Returns KLAMM_REGISTRY_URL. It belongs with KLAMM_BOOTSTRAP_SERVERS, so it is ignored for another cluster."""
     beside = os.environ.get(SERVERS_VARIABLE)
     if servers is not None and beside and not share_a_broker(servers, beside):
         return None

@@ -3,7 +3,7 @@
     klamm topics --create --topic orders      is    klamm topics create orders
     klamm groups --describe --group billing   is    klamm groups describe billing
 
-For an unknown command they name the one that was probably meant, wherever it is; but none that may delete more.
+For an unknown command, they suggest the likely one from any group, but never one that could delete more.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ _SAME_WORDS: Final = {
     "update": "alter",
 }
 _DELETING: Final = ("abort", "clean", "delete", "drop", "give-up", "remove", "reset", "trim", "unregister")
-"""How the names of commands begin that cannot be undone."""
+"""The prefixes of the names of commands that cannot be undone."""
 _TYPO_RATIO: Final = 0.8
-"""Words that are more alike than this differ by a slip of the fingers. "clear" and "clean" are not."""
+"""Words that are more similar than this count as a typo. "clear" and "clean" do not."""
 _OPTIONS_FOR_ARGUMENTS: Final = {
     "--add-config": ("settings",),
     "--topic": ("topic", "topics", "name", "names"),
@@ -117,7 +117,7 @@ class Commands(TyperGroup):
         try:
             return super().invoke(ctx)
         except DeployError as error:
-            error.args = (with_cluster(str(error)),)  # it is printed later, when the options are forgotten
+            error.args = (with_cluster(str(error)),)  # the error is printed later, when the options are no longer known
             raise
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
@@ -217,8 +217,6 @@ def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
 
 
 def _is_typo(word: str, name: str) -> bool:
-    """A word with a further part, such as "delete-records" for "delete" or "cleanup" for "clean", means something
-    else.
-    """
+    """True if the word looks like a typo of the name. A longer word, such as "cleanup" for "clean", is not one."""
     is_longer = word.count("-") > name.count("-") or len(word) > len(name) + 1
     return not is_longer and SequenceMatcher(None, word, name).ratio() > _TYPO_RATIO

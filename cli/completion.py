@@ -38,7 +38,7 @@ def _names(context: typer.Context, incomplete: str, names: Callable[[Admin], Ite
     from .terminal.output import connected_admin, servers_of
 
     found: list[str] = []
-    with suppress(Exception):  # whatever is wrong, a shell that completes a word is not the place to tell
+    with suppress(Exception):  # shell completion must not print errors
         servers = servers_of(context, context.params.get("bootstrap_servers"))
         with connected_admin(servers) as admin:
             found = sorted(name for name in names(admin) if name.startswith(incomplete))

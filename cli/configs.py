@@ -61,7 +61,7 @@ def _target(broker: int | None, group: str | None, loggers: int | None, client_m
 @commands.command("describe")
 @client_errors()
 def describe_configs(
-    everything: Annotated[bool, typer.Option("--all", help="Show also those that nobody has changed.")] = False,
+    everything: Annotated[bool, typer.Option("--all", help="Also show settings that have not been changed.")] = False,
     broker: Broker = None,
     group: Group = None,
     loggers: Loggers = None,
@@ -141,7 +141,7 @@ def _read_settings(file: Path) -> dict[str, str]:
     except OSError as error:
         raise typer.BadParameter(f"{file}: {error.strerror}") from None
     except ValueError:  # its message may quote a password
-        raise typer.BadParameter(f"{file} is no properties file in UTF-8") from None
+        raise typer.BadParameter(f"{file} is not a properties file in UTF-8") from None
 
 
 @commands.command("list")

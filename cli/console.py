@@ -23,7 +23,7 @@ from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_er
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _ANYWHERE: Final = ("0.0.0.0", "::")
 _REGISTRY_S_MAX: Final = 5.0
-"""People wait less for a page than for a command."""
+"""The timeout for the registry. It is shorter than for commands, because people expect a page quickly."""
 
 
 def console(
@@ -35,17 +35,20 @@ def console(
     ),
     port: Annotated[int, typer.Option(min=0, max=65535, help="The port to listen on; 0: any free one.")] = 8080,
     login: Annotated[
-        bool, typer.Option("--login", help="Visitors log in as users of the cluster, and may do what those may.")
+        bool,
+        typer.Option("--login", help="Visitors log in as users of the cluster, and have the rights of those users."),
     ] = False,
     name: Annotated[
         list[str] | None,
-        typer.Option("--name", help="A name by which browsers reach the console, if --host is none. Can be repeated."),
+        typer.Option(
+            "--name", help="A name by which browsers reach the console, if --host is not one. Can be repeated."
+        ),
     ] = None,
     proxy: Annotated[
         list[str] | None,
         typer.Option(
             "--proxy",
-            help="The address of a proxy in front of the console, which tells the addresses of visitors "
+            help="The address of a proxy in front of the console, which reports the addresses of visitors "
             "(X-Forwarded-For). Can be repeated.",
         ),
     ] = None,
@@ -137,7 +140,8 @@ def _serve(
             make_app(visitors, [*_LOOPBACK, "[::1]", host, *names]),
             log_level="warning",
             access_log=False,
-            forwarded_allow_ips=list(proxies),  # not this machine by default: any of its users could claim any address
+            # Localhost is not trusted by default: any local user could forge an address.
+            forwarded_allow_ips=list(proxies),
             server_header=False,
             timeout_graceful_shutdown=1,
         )

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 _METADATA_AGE_MS: Final = 300_000
 _REGEX_METADATA_AGE_MS: Final = 2000
-"""How soon a new topic is noticed that matches --regex."""
+"""How quickly a new topic that matches --regex is noticed."""
 Part = Callable[[ConsumerRecord], bytes]
 
 _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "\\": "\\"}
@@ -46,7 +46,8 @@ def consume(
         typer.Option(
             "--regex",
             "-r",
-            help="The topics are regular expressions for whole names. Without a range, new topics are read too.",
+            help="The topics are regular expressions that must match the entire name. Without a range, new topics "
+            "are read too.",
         ),
     ] = False,
     from_beginning: Annotated[
@@ -169,7 +170,7 @@ def consume(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-consume",
         group_id=group,
-        # Without a group, this is for new topics, and for a reader that retention has overtaken.
+        # Without a group, this applies to new topics, and when retention has deleted the next record to read.
         auto_offset_reset="latest" if group is not None and wanted.start == END else "earliest",
         default_api_timeout_ms=15_000,
         metadata_max_age_ms=_REGEX_METADATA_AGE_MS if regex else _METADATA_AGE_MS,

@@ -1,4 +1,4 @@
-"""What the commands for a cluster of `klamm up --testing` share: how they reach it, and how they select requests."""
+"""Shared by the commands for a cluster of `klamm up --testing`: how they reach it, and how they select requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from ..testing.kit import Kit
 
 CHECK_FAILED: Final = 3
-"""The exit code if the command has worked, and what the test expects has not happened."""
+"""The exit code when the command worked, but the event that the test expects did not happen."""
 
 Api = Annotated[
     str | None,
@@ -38,7 +38,7 @@ Broker = Annotated[int | None, typer.Option(help="Only requests to this broker."
 
 @contextmanager
 def control_of(folder: Path) -> Iterator[RemoteControl]:
-    """The control server of the cluster. What it refuses as wrong ends the command with exit code 2.
+    """Yields the cluster's control server. If it rejects a request as invalid, the command exits with code 2.
 
     :raises ClusterStateError: the folder has no test cluster
     """

@@ -103,7 +103,7 @@ def list_controllers(bootstrap_servers: BootstrapServers = None, as_json: Json =
 @commands.command("add")
 @client_errors()
 def add_controller(node: Controller, bootstrap_servers: BootstrapServers = None) -> None:
-    """Give a vote to a controller that has been started to join.
+    """Add a controller to the quorum, after it was started to join.
 
     It first copies the metadata. See "Change the controllers" in docs/operations/index.md. This works on any cluster.
     """

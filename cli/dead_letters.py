@@ -52,7 +52,7 @@ def show(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the jobs that a queue has given up, and why."""
+    """Show the jobs that a queue has dead-lettered, and why."""
     servers, count = reachable_servers(bootstrap_servers), 0
     kept: dict[int, deque[DeadLetter]] = {}  # by partition
 
@@ -115,7 +115,7 @@ def send_back(
         try:
             lost = sender.send_all(read, job_of, limit=limit, skip_lost=skip_lost or not execute)
         except KafkaError as error:
-            advice = ". To pass over it, add --skip-lost" if isinstance(error, LostJobError) else ""
+            advice = ". To skip it, add --skip-lost" if isinstance(error, LostJobError) else ""
             fail(f"stopped after {count_of(sender.sent, 'job')}: {error}{advice}")
     if as_json:
         print_json({"group_id": queue, "executed": execute, "jobs": sender.sent, "lost": lost})

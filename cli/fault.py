@@ -1,4 +1,4 @@
-"""`klamm fault ...`: faults that are aimed at requests, in a cluster of `klamm up --testing`."""
+"""`klamm fault ...`: injects faults into the requests of a cluster of `klamm up --testing`."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def wait_for_fault(
 
 @commands.command("release")
 def release_requests(fault_id: FaultId = None, folder: Folder = FOLDER) -> None:
-    """Let the requests go on that a fault holds.
+    """Release the requests that a fault holds.
 
     The exit code is 3 if it holds none.
     """
@@ -202,7 +202,7 @@ def drop_requests(fault_id: FaultId = None, folder: Folder = FOLDER) -> None:
 
 @commands.command("remove")
 def remove_fault(fault_id: FaultId = None, folder: Folder = FOLDER) -> None:
-    """Remove a fault. Requests that it keeps waiting go on."""
+    """Remove a fault. Requests that it holds are released."""
     with control_of(folder) as control:
         fault = _find(control, fault_id)
         control.remove(fault.id)
@@ -211,12 +211,12 @@ def remove_fault(fault_id: FaultId = None, folder: Folder = FOLDER) -> None:
 
 @commands.command("clear")
 def clear_faults(
-    allow_unfired: Annotated[bool, _flag("--allow-unfired", "Do not mind faults that never fired.")] = False,
+    allow_unfired: Annotated[bool, _flag("--allow-unfired", "Ignore faults that never fired.")] = False,
     folder: Folder = FOLDER,
 ) -> None:
     """Remove all faults, as at the end of a test.
 
-    The exit code is 3 if one never fired or could not be carried out, so that the test has not tried it.
+    The exit code is 3 if one never fired or could not be carried out, because the test then did not cover it.
     """
     with control_of(folder) as control:
         ids = [each.id for each in control.faults()]
@@ -240,7 +240,7 @@ def _count(text: str) -> int | None:
 
 
 def _rule_of(options: Mapping[str, Any]) -> FaultRule:
-    """The options have the names of the selector's fields, and of the kinds of actions."""
+    """Builds a rule from the options, which are named after the selector's fields and the kinds of actions."""
     selection = {each.name: options[each.name] for each in fields(Selector)}
     selection["times"] = _count(options["times"])
     kinds = [kind for kind in get_args(ActionKind) if options[kind] is not None and options[kind] is not False]

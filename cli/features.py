@@ -43,7 +43,7 @@ def upgrade(
 ) -> None:
     """Raise the version of the metadata after an upgrade.
 
-    This switches on what is new. The version of Klamm from before the upgrade can then not take part any more. So far,
+    This enables the new features. The version of Klamm from before the upgrade can then not take part any more. So far,
     no downgrade can take this back.
     """
     with connected_admin(bootstrap_servers) as admin:

@@ -286,7 +286,7 @@ def _duration_ms(text: str) -> int:
 
 
 def print_members(group: GroupDescription) -> None:
-    """Names the protocol of each member only if there are members of both, as while a group changes its protocol."""
+    """Prints the members. Their protocol is shown only if the group mixes both, as it does during a migration."""
     columns = ("member", "instance", "protocol", "host", "client id", "partitions", "assignment")
     is_mixed = len({member.protocol for member in group.members}) > 1
     rows = [_member_row(member, member.protocol if is_mixed else None) for member in group.members]
@@ -307,7 +307,7 @@ def _print_offsets(lags: list[PartitionLag]) -> None:
     if lags:
         print_table(*without_empty_columns(columns, lags, _READER))
     else:
-        print("It has committed nothing, and nobody reads.")
+        print("It has no committed offsets and no active consumers.")
 
 
 def _names(admin: Admin) -> list[str]:

@@ -20,7 +20,7 @@ commands = command_group()
 def advance_time(
     duration: Annotated[str, typer.Argument(help="Such as 46s, 5m, 8d or 1h30m.")], folder: Folder = FOLDER
 ) -> None:
-    """Make what exists now older, and wait for the effects.
+    """Advance the cluster's time, and wait for the effects.
 
     The sessions of clients that are gone end, transactions time out, retention and compaction run, and offsets expire.
     Healthy clients are not harmed, and their own timers do not move.

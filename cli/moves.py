@@ -48,13 +48,13 @@ def parse_rate(text: str | None) -> int | None:
 
 
 def carry_out(admin: Admin, plan: MovePlan, at_once: int | None = None, bytes_per_second: int | None = None) -> None:
-    """Moves the partitions, and reports on standard error. :raises typer.Exit: after Ctrl-C"""
+    """Moves the partitions, and reports progress on standard error. :raises typer.Exit: after Ctrl-C"""
     with throttled(admin, plan, bytes_per_second, on_retry=_say_retry, on_not_removed=_say_throttle_stays):
         try:
             move_partitions(admin, plan, _say_progress, at_once)
         except KeyboardInterrupt:
             say(
-                "\nStopped. Moves that have begun go on, without a throttle, and no others begin. To go on, run the "
+                "\nStopped. Moves that have begun continue without a throttle, and no others begin. To resume, run the "
                 "same command again. To stay with the old replicas instead, run: klamm partitions cancel",
                 sys.stderr,
             )
@@ -82,7 +82,7 @@ def _say_retry(error: KafkaError) -> None:
 def _say_throttle_stays() -> None:
     say(
         "The throttle is still set, and slows down replicas that are not in sync. To remove it, run the same command "
-        "again when the cluster is well",
+        "again when the cluster is healthy",
         sys.stderr,
     )
 

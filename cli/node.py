@@ -112,7 +112,8 @@ def format_folder(
 def sample(
     name: Annotated[str, typer.Argument(metavar="NAME", help=f"One of: {', '.join(SAMPLES)}.")],
     node_id: Annotated[
-        int | None, typer.Option("--id", min=1, max=3, help="For node and controller: which of the three this is.")
+        int | None,
+        typer.Option("--id", min=1, max=3, help="For node and controller: which of the three nodes this is."),
     ] = None,
     hosts: Annotated[
         str | None,

@@ -132,7 +132,7 @@ def reassign(
             return
         _execute(admin, plan, disks, wait=wait)
     if not as_json:
-        say("All replicas are in place." if wait else "Moving. To see how far it is: klamm partitions reassignments")
+        say("All replicas are in place." if wait else "Moving. To see the progress: klamm partitions reassignments")
 
 
 def _execute(admin: Admin, plan: MovePlan, disks: DiskPlan, *, wait: bool) -> None:
@@ -150,8 +150,12 @@ def _execute(admin: Admin, plan: MovePlan, disks: DiskPlan, *, wait: bool) -> No
 @client_errors()
 def move_to_disk(
     topics: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topics, or partitions such as orders:0,1.")],
-    broker: Annotated[str, typer.Option("--broker", metavar="BROKER", help="Whose replicas move, such as 3.")],
-    log_dir: Annotated[str, typer.Option(metavar="PATH", help="Where to, as `klamm broker disks` shows it.")],
+    broker: Annotated[
+        str, typer.Option("--broker", metavar="BROKER", help="The broker whose replicas move, such as 3.")
+    ],
+    log_dir: Annotated[
+        str, typer.Option(metavar="PATH", help="The target directory, as `klamm broker disks` shows it.")
+    ],
     wait: Annotated[bool, typer.Option("--wait", help="Wait until everything has moved.")] = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
@@ -171,7 +175,7 @@ def move_to_disk(
         if wait:
             wait_for_disk_moves(admin, plan)
     what = f"{count_of(len(chosen), 'replica')} to {log_dir}"
-    say(f"Moved {what}." if wait else f"Moving {what}. To see how far it is: klamm broker disks")
+    say(f"Moved {what}." if wait else f"Moving {what}. To see the progress: klamm broker disks")
 
 
 @commands.command("reassignments")
@@ -222,8 +226,8 @@ def elect_leaders(
             metavar="BROKER",
             min=0,
             max=2**31 - 1,
-            help="For an unclean election: this broker leads, even in place of another one. The other replicas give "
-            "up the records that it lacks.",
+            help="For an unclean election: this broker leads, even in place of another one. The other replicas set "
+            "aside the records that it lacks.",
         ),
     ] = None,
     yes: Yes = False,
@@ -282,8 +286,8 @@ def give_up_damaged(
 ) -> None:
     """Give up records that are damaged on every replica.
 
-    Consumers and followers then go on after them. Whatever another replica has whole is copied, not given up. This
-    cannot be undone.
+    Consumers and followers then skip them. Records that are intact on another replica are copied from there instead.
+    This cannot be undone.
     """
     with connected_admin(bootstrap_servers) as admin:
         confirm(f"Give up the damaged records of {topic}-{partition}", bootstrap_servers, yes=yes)

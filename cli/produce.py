@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 _TOPIC_WAIT_MS = 3000
 _BUFFER_BYTES = 32 * 1024 * 1024
 _TRANSACTION_TIMEOUT_MS = 300_000
-"""For all lines. If the command is paused or its machine fails, readers of committed records wait for this long."""
+"""The time allowed for all lines. If the command hangs, read_committed consumers wait this long."""
 _PROGRESS_EVERY: Final = 500
 
 
@@ -66,8 +66,8 @@ class _SayOnStderr(logging.Handler):
 
 @contextmanager
 def _explained_delays() -> Iterator[None]:
-    """Says on standard error why records wait."""
-    from ..client.produce.delays import logger  # here, like the producer
+    """Explains on standard error why records are delayed."""
+    from ..client.produce.delays import logger  # imported late, like the producer
 
     handler, level = _SayOnStderr(), logger.level
     logger.addHandler(handler)
@@ -80,7 +80,7 @@ def _explained_delays() -> Iterator[None]:
 
 
 class _LineError(KafkaError):
-    """A line is no record, or the producer has refused it. The lines after it are not read."""
+    """A line is not a valid record, or the producer has refused it. The lines after it are not read."""
 
 
 @client_errors()
@@ -158,7 +158,7 @@ def produce(
 ) -> None:
     """Write the lines of a file or of standard input to a topic.
 
-    Each line is one record. At a line that is not valid, the command stops and tells its number.
+    Each line is one record. At a line that is not valid, the command stops and prints its number.
     If the topic has a schema in a known registry, lines are JSON, and are encoded with it.
     """
     from ..client.producer import Producer  # here, because it imports grpc

@@ -87,7 +87,7 @@ def create_profile(name: str, bootstrap_servers: str, settings: Mapping[str, str
 
 
 def delete_profile(name: str) -> None:
-    """Also if its file is damaged. :raises DeployError: there is none with this name"""
+    """Deletes a profile, even if its file is damaged. :raises DeployError: there is none with this name"""
     if not _path(name).is_file():
         load_profile(name)
     if _stored_profile() == name:
@@ -115,5 +115,5 @@ def set_current_profile(name: str | None) -> None:
 
 def _path(name: str) -> Path:
     if not _NAME.fullmatch(name):
-        raise DeployError(f"{name!r} is no name of a profile: use up to 64 letters, digits, '.', '_' and '-'")
+        raise DeployError(f"{name!r} is not a valid profile name: use up to 64 letters, digits, '.', '_' and '-'")
     return profile_folder() / f"{name}{_SUFFIX}"

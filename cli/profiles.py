@@ -49,7 +49,9 @@ def create(
     certificate_file: Annotated[Path | None, _file("Your own certificate.")] = None,
     key_file: Annotated[Path | None, _file("Its private key, unless it is in the same file.")] = None,
     user: Annotated[str | None, typer.Option(metavar="NAME", help="Log in as this user.")] = None,
-    password_file: Annotated[Path | None, _file("Has the password. Default: ask, or read standard input.")] = None,
+    password_file: Annotated[
+        Path | None, _file("The file with the password. Default: ask, or read standard input.")
+    ] = None,
     mechanism: Annotated[str | None, typer.Option(help="SCRAM-SHA-512 (default), SCRAM-SHA-256 or PLAIN.")] = None,
     registry: Annotated[
         str | None,
@@ -64,7 +66,7 @@ def create(
 
     parse_bootstrap_servers(servers)
     if user is None and (password_file or mechanism):
-        raise typer.BadParameter("say who logs in: use --user")
+        raise typer.BadParameter("a password needs a user; use --user")
     files = {"ssl_cafile": ca_file, "ssl_certfile": certificate_file, "ssl_keyfile": key_file}
     settings = {key: str(path.absolute()) for key, path in files.items() if path is not None}
     settings["security_protocol"] = ("" if user is None else "SASL_") + ("SSL" if tls or settings else "PLAINTEXT")
@@ -97,7 +99,7 @@ def list_profiles(as_json: Json = False) -> None:
 
 
 def _servers_of(name: str) -> str | None:
-    """None for a damaged file, which must not hide the other profiles."""
+    """Returns a profile's addresses, or None if its file is damaged, so that the other profiles are still listed."""
     try:
         return load_profile(name).bootstrap_servers
     except (DeployError, OSError) as error:
@@ -111,12 +113,12 @@ def use(name: Annotated[str, typer.Argument(help="The name of the profile.")]) -
     if name != LOCAL:
         load_profile(name)
     set_current_profile(name)
-    say(f"The current profile is {name}. To have none again: klamm profile unset")
+    say(f"The current profile is {name}. To clear it: klamm profile unset")
 
 
 @commands.command("unset")
 def unset() -> None:
-    """Have no current profile. The profiles stay."""
+    """Clear the current profile. No profile is deleted."""
     set_current_profile(None)
     say("There is no current profile.")
 

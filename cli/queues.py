@@ -54,7 +54,10 @@ def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = Fals
         print_json([{"group_id": g.group_id, "members": len(g.members), **backlog._asdict()} for g, backlog in found])
         return
     if not found:
-        say("There are no queues. One is there when its first worker joins, or after: klamm queues setup NAME -t TOPIC")
+        say(
+            "There are no queues. A queue is created when its first worker joins, or by: klamm queues setup NAME -t "
+            "TOPIC"
+        )
         return
     print_table(("queue", "members", *_COUNTS), [(g.group_id, len(g.members), *backlog[:5]) for g, backlog in found])
     for group, backlog in found:
@@ -147,7 +150,7 @@ commands.command(
     "reset",
     help="""Change where a queue begins.
 
-    All jobs from there on count as new, also those that are done. The queue must have no members. Without --execute it
+    All jobs from there on count as new, even those that are done. The queue must have no members. Without --execute it
     only shows the new offsets.""",
 )(reset_command(offset_reset.reset_start_offsets))
 

@@ -40,7 +40,7 @@ class EntityType(StrEnum):
     IP = "ip"
 
 
-# Lists, so that a second name is refused: of a single value, the last one would count in silence.
+# These are lists so that a repeated option is refused. Otherwise the last value would silently win.
 Users = Annotated[list[str] | None, typer.Option("--user", metavar="NAME", help="A user, without User: before it.")]
 ClientIds = Annotated[list[str] | None, typer.Option("--client-id", metavar="ID", help="The client.id of clients.")]
 Addresses = Annotated[list[str] | None, typer.Option("--ip", metavar="ADDRESS", help="An IP address.")]
@@ -153,7 +153,7 @@ def _entity(
 
 def _required(entity: Entity) -> Entity:
     if not entity:
-        raise typer.BadParameter("say for whom: use --user, --client-id, --ip or --default")
+        raise typer.BadParameter("name whom the quotas are for: use --user, --client-id, --ip or --default")
     return entity
 
 

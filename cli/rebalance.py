@@ -31,9 +31,9 @@ def rebalance(
     """Spread partitions evenly over racks, brokers and disks.
 
     Without --execute it only shows what would move, and how much data that copies. You can stop it with Ctrl-C, and run
-    it again to go on.
+    it again to resume.
     """
-    if len([*(drain or ()), *(onto or ())]) > 1:  # of a repeated option, only the last would count
+    if len([*(drain or ()), *(onto or ())]) > 1:  # otherwise only the last of a repeated option would count
         raise typer.BadParameter("use either --drain or --onto, and for one broker at a time")
     bytes_per_second = parse_rate(throttle)
     drained = parse_node(drain[0], "broker", "--drain") if drain else None

@@ -116,7 +116,10 @@ class Encoding:
         return record._replace(key=key, value=value)
 
     def _of_json_line(self, line: bytes, encode: _Encode) -> NewRecord:
-        """Bytes stay as they are unless an option names a schema. :raises ValueError: the line is not valid"""
+        """Returns the record of a JSON line. Bytes are kept as they are unless an option names a schema.
+
+        :raises ValueError: the line is not valid
+        """
         encoded: list[str] = []
 
         def encode_json(name: str, value: Any) -> bytes:
@@ -125,7 +128,7 @@ class Encoding:
             return encode(part, json.dumps(value).encode())
 
         record = parse_json_line(line, encode_json, always=[part for part in _PARTS if self._choices[part].schema])
-        # A header with the old GUID would count more than the new id.
+        # A header with the old GUID would take precedence over the new id.
         return record._replace(headers=tuple(each for each in record.headers if each[0] not in encoded))
 
     def _encode(self, part: Part, text: bytes) -> bytes:
@@ -139,7 +142,7 @@ class Encoding:
             self._encoded[part] = dict(zip(texts, encoder.encode(texts), strict=True))
         encoded = self._encoded[part][text]
         if encoded.problem:
-            # The cause need not be the record: a package may be missing.
+            # The record may not be at fault: a package may be missing.
             raise ValueError(
                 f"the {part} cannot be encoded with schema {encoder.schema_id}: {printable(encoded.problem)}"
             )
@@ -196,7 +199,7 @@ class Decoding:
         self._contents: dict[tuple[int, Part], Content] = {}
 
     def prepare(self, records: Sequence[ConsumerRecord]) -> None:
-        """Must get the records before the other methods do."""
+        """Decodes the records of a poll. Call it before the other methods."""
         self._contents = {
             (id(record), part): content
             for part in self._parts

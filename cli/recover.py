@@ -28,7 +28,7 @@ def recover(
     ] = None,
     save_report: Annotated[
         str | None,
-        typer.Option(metavar="FILE", help="Only write down what the folders on this machine hold; - for the output."),
+        typer.Option(metavar="FILE", help="Only save a report of the folders on this machine; - for standard output."),
     ] = None,
     add_scram: Annotated[
         list[str] | None,

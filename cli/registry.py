@@ -44,7 +44,7 @@ def registry(
     if "bootstrap_servers" in keys:
         if bootstrap_servers is not None or context.meta.get(PROFILE) is not None:
             raise typer.BadParameter(f"{config} names a cluster; leave out --bootstrap-servers and --profile")
-    elif servers := servers_of(context, bootstrap_servers):  # which also hands the login on, in the environment
+    elif servers := servers_of(context, bootstrap_servers):  # this also passes the login on through the environment
         arguments.append(f"--set=bootstrap.servers={servers}")
     become("klamm.registry", *arguments, *([] if config is None else ["--", str(config)]))
 

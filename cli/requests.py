@@ -52,7 +52,7 @@ def requests(
     user: User = None,
     broker: Broker = None,
     last: Annotated[int | None, typer.Option(min=0, metavar="N", help="Show only the last N. Default: all.")] = None,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on with new requests until Ctrl-C.")] = False,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep showing new requests until Ctrl-C.")] = False,
     show_all: Annotated[bool, typer.Option("--all", help="Also show empty fetches, heartbeats and lookups.")] = False,
     warnings: Annotated[
         bool, typer.Option("--warnings", help="Show only the warnings. The exit code is 3 if there is one.")
@@ -60,7 +60,9 @@ def requests(
     allow: Annotated[
         list[str] | None, typer.Option(metavar="KIND", help="Leave out this kind of warning. Can be repeated.")
     ] = None,
-    forget: Annotated[bool, typer.Option("--forget", help="Show nothing, and forget all, as between tests.")] = False,
+    forget: Annotated[
+        bool, typer.Option("--forget", help="Forget all recorded requests, for example between tests.")
+    ] = False,
     folder: Folder = FOLDER,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object for each request.")] = False,
 ) -> None:
@@ -141,7 +143,7 @@ class _Warnings:
                 stream.flush()
 
     def print_new_when_due(self) -> None:
-        """A look reads all requests, so the more there are, the rarer it is."""
+        """Prints new warnings from time to time. A check reads all requests, so it runs less often as they grow."""
         if (began := monotonic()) >= self._due:
             self.print_new()
             self._due = monotonic() + max(_FOLLOW_SECONDS, _PAUSE_FACTOR * (monotonic() - began))

@@ -105,7 +105,7 @@ def check(
     registry_url: RegistryUrl = None,
     as_json: Json = False,
 ) -> None:
-    """Tell whether a schema would be accepted, and change nothing.
+    """Check whether a schema would be accepted, and change nothing.
 
     The exit code is 1 if it would not.
     """

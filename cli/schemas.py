@@ -63,7 +63,7 @@ def _numbers(versions: list[int]) -> str | None:
 @registry_errors()
 def show(
     context: typer.Context,
-    subject: Annotated[str | None, typer.Argument(help="The subject. With --id, it only tells the context.")] = None,
+    subject: Annotated[str | None, typer.Argument(help="The subject. With --id, it only selects the context.")] = None,
     version: Annotated[int | None, typer.Option(min=1, help="Default: the latest.")] = None,
     schema_id: Annotated[str | None, typer.Option("--id", help="The id or GUID that a record has.")] = None,
     registry_url: RegistryUrl = None,
@@ -168,7 +168,7 @@ def mode(
     context: typer.Context,
     subject: Scope = None,
     new_mode: Annotated[str | None, typer.Option("--set", metavar="MODE", help=", ".join(_MODES) + ".")] = None,
-    force: Annotated[bool, typer.Option("--force", help="Enter IMPORT although there are schemas.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Switch to IMPORT even if there are schemas.")] = False,
     unset: Unset = False,
     registry_url: RegistryUrl = None,
     as_json: Json = False,

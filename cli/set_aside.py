@@ -101,7 +101,7 @@ def export(
         left_out = count_of(counts.uncommitted_records, "record")
         say(f"Left out {left_out} of transactions that were aborted, or had not ended.", sys.stderr)
     if counts.damaged_bytes:
-        fail(f"left out {count_of(counts.damaged_bytes, 'byte')} that are no whole record batch, in {entry.path}")
+        fail(f"left out {count_of(counts.damaged_bytes, 'byte')} that are not an intact record batch, in {entry.path}")
 
 
 @commands.command("drop")
@@ -117,9 +117,9 @@ def drop(
         meant = list(dict.fromkeys(find_set_aside(entries, name) for name in names))
         if not yes:
             if not is_interactive():
-                fail(f"this deletes records for good on {cluster_at(bootstrap_servers)}; confirm with --yes")
+                fail(f"this permanently deletes records on {cluster_at(bootstrap_servers)}; confirm with --yes")
             _print(meant)
-        confirm("Delete these records for good", bootstrap_servers, yes=yes)
+        confirm("Delete these records permanently", bootstrap_servers, yes=yes)
         for entry in meant:
             admin.drop_set_aside(entry)
             what = f"{size_text(entry.size_bytes)} of {entry.topic}-{entry.partition}"

@@ -25,14 +25,16 @@ from .terminal.output import PROFILE, Json, Servers, client_errors, reachable_se
 def status(
     context: typer.Context,
     bootstrap_servers: Servers = None,
-    wait: Annotated[bool, typer.Option("--wait", help="Wait until all is well.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the cluster is healthy.")] = False,
     timeout: Annotated[
         float, typer.Option("--timeout", min=0, metavar="SECONDS", help="With --wait: give up after this time.")
     ] = 60,
     folder: Folder = FOLDER,
     as_json: Json = False,
 ) -> None:
-    """Show the state of controllers, brokers and topics. The exit code is 0 if all is well, and otherwise 1."""
+    """Show the state of controllers, brokers and topics. The exit code is 0 if the cluster is healthy, and
+    otherwise 1.
+    """
     if folder != FOLDER and (bootstrap_servers is not None or context.meta.get(PROFILE)):
         raise typer.BadParameter("--folder names a cluster, so it cannot be used with --profile or --bootstrap-servers")
     servers = remote_servers(bootstrap_servers, context.meta.get(PROFILE)) if folder == FOLDER else None
@@ -73,7 +75,7 @@ def _say_waiting(problems: list[str]) -> None:
 
 
 def _show(found: ClusterStatus, as_json: bool) -> None:
-    """Prints the state. :raises DeployError: not all is well"""
+    """Prints the state. :raises DeployError: the cluster is not healthy"""
     from .terminal.tables import print_status
 
     if as_json:

@@ -118,7 +118,7 @@ def find_hanging(
 ) -> None:
     """Show which transactions keep consumers waiting.
 
-    Consumers with isolation level read_committed read no further than to the first record of an open transaction.
+    Consumers with isolation level read_committed cannot read past the first record of an open transaction.
     """
     before_ms = time.time() * 1000 - older_than * 1000
     with connected_admin(bootstrap_servers) as admin:
@@ -138,12 +138,15 @@ def find_hanging(
             f"klamm transactions abort --topic {topic} --partition {number} --producer-id {producer_id}"
         )
     if any(entry.is_hidden for entry in found):
-        say("You may not see whose the hidden ones are: that takes the right to describe all transactional ids.")
+        say("To see who owns the hidden ones, you need the right to describe all transactional ids.")
     owned = [entry.transaction for entry in found if entry.transaction is not None]
     if abortable := [owner.transactional_id for owner in owned if not is_ending(owner)]:
         say(f"Brokers abort open ones when they time out. To do it now: klamm transactions abort {abortable[0]}")
     if any(map(is_ending, owned)):
-        say("One that ends is decided, and waits for its partitions. To see what is wrong there: klamm status")
+        say(
+            "One that is ending has been decided, and waits for its partitions. To see what is wrong there: klamm "
+            "status"
+        )
 
 
 @commands.command("abort")

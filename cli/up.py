@@ -176,7 +176,7 @@ def clean(
         check_no_nodes(folder)
         say(f"There is no cluster in {folder}.")
         return
-    removable_folders(folder)  # no question about a cluster that cannot be deleted
+    removable_folders(folder)  # do not ask to confirm a deletion that would fail
     if not yes and not typer.confirm(f"Delete the cluster in {folder.absolute()} with all topics and records?"):
         raise typer.Exit(1)
     with lock(folder):
@@ -330,7 +330,7 @@ def print_logins(layout: ClusterLayout, folder_option: str) -> None:
         print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
         print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
         return
-    print(f"The klamm command logs in as {ADMIN} by itself. The user {APP} may do nothing yet.")
+    print(f"The klamm command logs in as {ADMIN} automatically. The user {APP} may do nothing yet.")
     print("For example, let it write to a topic:")
     print(f"  klamm acls add --allow-principal User:{APP} --producer --topic orders")
 

@@ -56,7 +56,7 @@ def set_password(
     name: User,
     mechanism: Mechanism = None,
     iterations: Annotated[
-        int, typer.Option("--iterations", min=4096, max=16384, help="More make a password harder to guess.")
+        int, typer.Option("--iterations", min=4096, max=16384, help="More iterations make a password harder to guess.")
     ] = 4096,
     password_file: Annotated[
         Path | None,
@@ -72,14 +72,14 @@ def set_password(
 ) -> None:
     """Create a user, or give it a new password.
 
-    The new password counts for all mechanisms that the user has. With --mechanism, only for this one.
+    The new password applies to all of the user's mechanisms, or with --mechanism only to that one.
 
-    A password is never an option, because everybody on a machine can read its command lines.
+    A password cannot be given as an option, because every user of a machine can read command lines.
     """
     password = read_password(name, password_file)
     wanted = None if mechanism is None else mechanism.upper()
     with connected_admin(bootstrap_servers) as admin:
-        # Not after the change: it may be the password of this very command.
+        # Look this up before the change, which may replace the password that this command logs in with.
         known = [each.mechanism for each in admin.describe_user_scram_credentials() if each.user == name]
         admin.set_password(name, password, wanted, iterations)
     print(f"User {name} can log in with {wanted or ' and '.join(known) or 'SCRAM-SHA-512'}.")

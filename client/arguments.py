@@ -19,11 +19,11 @@ from .strategies.partitioner import Partitioner
 from .structs import LostJob
 
 REQUEST_SIZE_MAX: Final = GRPC_MESSAGE_BYTES_MAX - 1024 * 1024
-"""The rest of a message is for the fields around the batches. A larger batch is sent alone, in pieces."""
+"""Leaves room in a gRPC message for the fields around the batches. A larger batch is sent alone, in pieces."""
 FOR_ANY_RECORD: Final[Mapping[str, Any]] = dict.fromkeys(
     ("max_request_size", "buffer_memory"), RECORD_BATCH_BYTES_MAX + 1024 * 1024
 )
-"""The arguments of a producer that leaves it to the topic how large a record may be."""
+"""Producer arguments under which only the topic limits the size of a record."""
 _INT32_MAX: Final = 2**31 - 1
 _NAME_LENGTH_MAX: Final = 249
 
@@ -114,7 +114,7 @@ class ConsumerArguments(_ReaderArguments, total=False):
     """The arguments of `Consumer` and `AsyncConsumer`."""
 
     default_offset_commit_callback: Annotated[Callable[..., Any] | None, _function()]
-    """Is called after asynchronous commits that have no callback of their own."""
+    """Called after asynchronous commits that have no callback of their own."""
     group_id: Annotated[str | None, _name()]
     """The consumer group. None: the consumer reads all partitions and commits nothing."""
     group_instance_id: Annotated[str | None, _name()]
@@ -160,19 +160,19 @@ class ShareConsumerArguments(_ReaderArguments, total=False):
     group_id: Annotated[str | None, _name()]
     """The share group. It is required."""
     concurrency: Annotated[int | None, _optional(_whole(1, least=1))]
-    """The most jobs in work at a time, for a loop that hands them to threads or tasks; it waits for a free place.
-    None: each thread or task that asks has one job at a time.
+    """The most jobs in progress at a time, for a loop that hands them to threads or tasks. The loop waits for a free
+    slot. None: each thread or task that polls has one job at a time.
     """
     suppress: Annotated[Exceptions, Argument((), _check_exceptions)]
     """Exceptions that `with job:` logs, and does not raise. With `Exception`, a worker survives every failed job."""
     on_lost: Annotated[Callable[[LostJob], object] | None, _function()]
-    """Is called for each job whose lock was lost or whose outcome was not stored, besides a warning in the log. It runs
+    """Called for each job whose lock was lost or whose outcome was not stored. A warning is logged as well. It runs
     in a background thread, and must not block.
     """
     job_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
-    """A job that is in work for longer is released, and counts as lost. The work itself is not interrupted."""
+    """A job that takes longer is released, and counts as lost. The work itself is not interrupted."""
     max_prefetch: Annotated[int, _whole(500)]
-    """The most jobs that are fetched ahead, which happens only while jobs take a few milliseconds. 0: none."""
+    """The most jobs that are prefetched, which happens only while jobs take a few milliseconds. 0: none."""
 
 
 class SerializerObject(Protocol):

@@ -111,7 +111,7 @@ class AsyncConsumer(ConsumerBase):
         self._loop.call_soon_threadsafe(self._ready.set)
 
     async def _drive(self, steps: Steps) -> None:
-        """Like `Consumer._drive`; what a user's function gives is awaited where it can be."""
+        """Like `Consumer._drive`; the result of a user's function is awaited if it is awaitable."""
         response: Any = None
         error: Exception | None = None
         while True:

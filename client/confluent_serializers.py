@@ -1,6 +1,6 @@
 """Lets the SDK take confluent-kafka's serializers and deserializers, which need a `SerializationContext`.
 
-This imports nothing of confluent-kafka: whoever has one of its objects has imported it already.
+This module does not import confluent-kafka: a caller that passes one of its objects has already imported it.
 """
 
 from __future__ import annotations
@@ -77,7 +77,9 @@ def _needs_context(function: Any) -> bool:
 
 
 def _is_async(function: Any) -> bool:
-    """Their `__call__` is a plain function that returns a coroutine, so only the base class tells."""
+    """True for confluent-kafka's async classes. Their `__call__` is a plain function, so only the base
+    class shows it.
+    """
     return _needs_context(function) and (
         inspect.iscoroutinefunction(function.__call__)
         or any(base.__name__ == "AsyncBaseSerde" for base in type(function).__mro__)

@@ -339,7 +339,9 @@ _leaving: Final[set[Future[None]]] = set()  # one for each forgotten consumer th
 
 
 def _begin_to_leave(core: ConsumerCore, loop: asyncio.AbstractEventLoop) -> None:
-    """The garbage collector found the consumer, in any thread, so this must not wait for anything."""
+    """Starts to close a consumer that the garbage collector has found. It can run in any thread, so it must
+    not wait.
+    """
     if not core.closed:
         future = asyncio.run_coroutine_threadsafe(_leave(core), loop)
         _leaving.add(future)

@@ -35,7 +35,7 @@ class TokenProvider(Protocol):
     """Gets tokens from an identity provider, as kafka-python's `AbstractTokenProvider` does."""
 
     def token(self) -> str:
-        """A signed JSON web token. Is called in a thread for each login, and may take its time."""
+        """A signed JSON web token. It is called in a thread for each login, and may block."""
 
 
 class SecurityArguments(TypedDict, total=False):

@@ -1,7 +1,7 @@
 """ShareConsumer and AsyncShareConsumer, which use topics as job queues (KIP-932).
 
 Each record goes to one member of the share group, however few partitions there are. A job that is not accepted is
-delivered again, so every job is done at least once, in no certain order.
+delivered again, so every job is done at least once, in no particular order.
 
     with ShareConsumer("thumbnails", group_id="workers") as queue:
         for job in queue:
@@ -34,7 +34,7 @@ from .structs import ConsumerRecord
 
 
 class _ShareConsumerBase:
-    """What does not wait, and is the same for both consumers."""
+    """The methods that do not wait, and are the same for both consumers."""
 
     def __init__(self, arguments: Mapping[str, Any]) -> None:
         config = self._config = share_consumer_config(arguments)
@@ -51,13 +51,13 @@ class _ShareConsumerBase:
         return set(self._topics)
 
     def stop_taking(self) -> None:
-        """Ends all loops over the consumer after their current jobs, and makes `poll` return None. Jobs in work can
+        """Ends all loops over the consumer after their current jobs, and makes `poll` return None. Jobs in progress can
         still be finished. It can be called from any thread, and from a signal handler.
         """
         self._runtime.stop()
 
     def _around_work(self, record: ConsumerRecord) -> AbstractContextManager[object] | None:
-        """What `with job:` enters besides; `tracing.py` has a span."""
+        """Returns a further context manager for `with job:` to enter. `tracing.py` overrides it to add a span."""
         return None
 
     def _check_open(self) -> None:
@@ -173,7 +173,8 @@ class ShareConsumer(_ShareConsumerBase):
     def close(self, timeout_ms: float | None = None) -> None:
         """Waits until all outcomes are stored, by default for up to `request_timeout_ms`, and leaves the group.
 
-        Jobs that are still in work are released. Those that were not begun go to other members, and lose no attempt.
+        Jobs that are still in progress are released. Those that were not begun go to other members, and lose no
+        attempt.
         """
         self._runtime.thread.run(self._runtime.close(self._close_timeout_ms(timeout_ms)))
 

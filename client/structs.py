@@ -155,7 +155,9 @@ class ConfigResource:
     def __init__(
         self, resource_type: ConfigResourceType | str, name: str, configs: Mapping[str, str | None] | None = None
     ) -> None:
-        """As in kafka-python, the type can be given by its name, such as "TOPIC". :raises ValueError: no such"""
+        """As in kafka-python, the type can be given by its name, such as "TOPIC". :raises ValueError: the type is
+        unknown
+        """
         if isinstance(resource_type, str):
             if resource_type.upper() not in ConfigResourceType.__members__:
                 names = ", ".join(ConfigResourceType.__members__)
@@ -361,7 +363,7 @@ class ProblemList:
     """What the nodes have reported. The lists are bounded; what was left out is counted."""
 
     faults: tuple[Problem, ...] = ()  # the cluster is not healthy while there is one
-    notices: tuple[Problem, ...] = ()  # they last and are no fault, such as records that were set aside
+    notices: tuple[Problem, ...] = ()  # lasting conditions that are not faults, such as records that were set aside
     events: tuple[Problem, ...] = ()  # the latest repairs and the like, oldest first
     faults_left_out: int = 0
     notices_left_out: int = 0

@@ -186,7 +186,7 @@ class Transactions:
                 failure = error
                 if await self._is_committed_after_all(error):
                     return True
-            except BaseException:  # Ctrl-C, or the task was cancelled; nobody will repeat the commit
+            except BaseException:  # Ctrl-C, or the task was cancelled, so the commit will not be repeated
                 manager.abandon()
                 if not manager.maybe_committed:
                     self._undo()

@@ -40,7 +40,7 @@ from .site import REFUSALS, STATIC, check_form, render, root_of, visit_of, withi
 from .visitors import COOKIE, ROOTS, TooManyLoginsError, Visit, VisitEndedError, Visitors
 
 HEADERS: Final = {
-    # Records are written by others: nothing in them may run, load or send anything.
+    # Records are untrusted input: nothing in them may run, load or send anything.
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
         "form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
@@ -55,7 +55,7 @@ _ABOUT_CLUSTER: Final = ("/topics", "/groups", "/queues", "/transactions", "/cli
 
 
 def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
-    """`hosts` are the names by which browsers may reach the console."""
+    """Returns the application. `hosts` are the names by which browsers may reach the console."""
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
@@ -149,7 +149,7 @@ class LoginMiddleware:
 
 
 async def _connection_error(request: Request) -> Response | None:
-    """Without this, a page about a cluster that is gone would wait for its own requests to time out."""
+    """Fails fast if the cluster is unreachable, so that a page does not wait for its requests to time out."""
     if request.url.path.removeprefix(root_of(request)).startswith(_ABOUT_CLUSTER):
         try:
             await visit_of(request).admin().check_connection()
@@ -159,7 +159,7 @@ async def _connection_error(request: Request) -> Response | None:
 
 
 def _welcome(request: Request, visit: Visit, page: str) -> Response:
-    # Any header may say that there is a proxy with TLS: whoever lies only keeps the cookie from coming back.
+    # The header that claims a TLS proxy can be trusted: a client that lies only loses its own cookie.
     schemes = (request.url.scheme, *(request.headers.get(name, "") for name in ("origin", "x-forwarded-proto")))
     is_secure = any(scheme.startswith("https") for scheme in schemes)
     response = RedirectResponse(within(visit, page), 303)

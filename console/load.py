@@ -31,7 +31,7 @@ class Load:
     def _reset(self) -> None:
         self.sent = self.acked = self.failed = self.consumed = 0
         self.longest_wait_ms = 0
-        self._waiting: dict[int, float] = {}  # since when records wait for their acknowledgement
+        self._waiting: dict[int, float] = {}  # when the current wait for an acknowledgement began
         self.problem = ""
         self._reads = asyncio.Event()
 
@@ -69,7 +69,7 @@ class Load:
         await end_tasks(*tasks)
 
     async def _keep(self, work: Any) -> None:
-        """Begins again after an error, as a program would that must not end."""
+        """Runs the work, and restarts it after an error, as a long-running service would."""
         while True:
             try:
                 await work()

@@ -27,7 +27,7 @@ _START_S_MAX: Final = 600.0
 
 
 class StandingNodes(LocalNodes):
-    """Those of the cluster in a folder."""
+    """The nodes of the cluster in a folder."""
 
     def __init__(self, folder: Path) -> None:
         """:raises ClusterStateError: the folder has no cluster"""
@@ -76,7 +76,7 @@ class StandingNodes(LocalNodes):
             if action != "start":
                 raise DeployError(f"{action}: must be one of {', '.join(ACTIONS)}")
             started = cluster.processes.spawn([spec])
-        # It may need others that are down, too. So nobody waits for it, and the next one can be started meanwhile.
+        # The node may need others that are also down, so do not wait for it: the user can start the next one.
         Thread(target=self._await, args=(cluster, started), daemon=True).start()
         return f"{name} starts."
 
@@ -86,7 +86,7 @@ class StandingNodes(LocalNodes):
             cluster.processes.await_ready(started, timeout_s=_START_S_MAX)
         except DeployError as error:
             logger.warning("node_not_started error=%s", error)
-        for node in started:  # until it ends: otherwise it would stay in the list of processes
+        for node in started:  # reap the process, or it would stay as a zombie
             node.popen.wait()
 
 

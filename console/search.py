@@ -19,9 +19,9 @@ SECONDS_MAX: Final = 15.0
 NEWEST_MAX: Final = 100_000
 """How many of each partition's newest records are searched for a text or a field."""
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
-"""The same for a header. Pages search for one without being asked, so it must be quick."""
+"""How many are searched for a header. Pages do this unprompted, so it must be quick."""
 _IF_OVERTAKEN: Final = {"auto_offset_reset": "earliest"}
-"""If retention deletes what is being read, the rest is still wanted."""
+"""The offset reset policy: if retention deletes the records being read, continue with the rest."""
 _POLL_MS: Final = 500
 _RECORDS_A_POLL: Final = 500
 _DECODED_AT_ONCE: Final = 8
@@ -59,7 +59,7 @@ class Scanned:
     records: int = 0
     size_bytes: int = 0
     is_complete: bool = False  # it has read everything up to the end that was there when it began
-    leaves_out_older: bool = False  # it wants the newest, and there are more: before those it has read, or found
+    leaves_out_older: bool = False  # the search was for the newest records, and older ones were not read or not shown
 
 
 async def search(
@@ -126,7 +126,7 @@ def _pieces(records: list[ConsumerRecord]) -> Iterator[list[ConsumerRecord]]:
 
 
 def _size_bytes(record: ConsumerRecord, shown: ShownRecord) -> int:
-    """What was read of a record, and what schemas have made of it."""
+    """The size of a record as it was read, plus its size after decoding."""
     read = sum(len(data or b"") for data in (record.key, record.value, *(data for _, data in record.headers)))
     return read + sum(len(each.text) for each in (shown.key, shown.value) if each is not None and each.schema)
 
@@ -158,7 +158,7 @@ async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartit
 async def _seek(
     consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition], ends: Mapping[TopicPartition, int]
 ) -> bool:
-    """Returns whether there are records before the place in any partition."""
+    """Moves to the start of the search. Returns True if any partition has records before that position."""
     starts = await consumer.beginning_offsets(partitions)
     by_time, has_skipped = {}, False
     if query.start == "time":

@@ -15,7 +15,7 @@ _NO_LIMIT_VALUES: Final = {
     **dict.fromkeys(("flush.messages", "log.flush.interval.messages"), str(_LONG_MAX)),
     "max.decompressed.message.bytes": str(2**31 - 9),  # the size of Java's largest array
 }
-"""Beside those of durations and sizes, which `readable_value` knows."""
+"""Values that mean "no limit", other than those of durations and sizes, which `readable_value` handles."""
 _COMMON: Final = ("retention.ms", "retention.bytes", "cleanup.policy", "min.insync.replicas", "max.message.bytes")
 
 
@@ -46,14 +46,16 @@ def _has_no_effect(entry: ConfigEntry) -> bool:
 
 
 def input_text(entry: ConfigEntry) -> str:
-    """What the field of a setting holds. `entered_value` makes the same value of it again."""
+    """Returns the text for a setting's input field. `entered_value` turns it back into the same value."""
     if entry.value == _NO_LIMIT_VALUES.get(entry.name):
         return _NO_LIMIT
     return readable_value(entry.name, entry.value) or entry.value
 
 
 def description_parts(entry: ConfigEntry) -> list[str]:
-    """Text and code by turns. Descriptions are Markdown, with links to pages that the console does not have."""
+    """Splits a description into alternating text and code. Descriptions are Markdown, with links to pages that the
+    console does not have.
+    """
     return re.sub(r"\[([^\]]+)\]\([^)]+\)", r"\1", entry.documentation).split("`")
 
 

@@ -89,7 +89,7 @@ def render(request: Request, template: str, status: int = 200, **values: Any) ->
 
 
 def encoded(text: str) -> bytes:
-    """UTF-8. JSON in a record can have half of a character, which is then shown as it is written there."""
+    """Encodes as UTF-8. JSON in a record can contain a lone surrogate, which is then shown as its escape."""
     return text.encode("utf-8", "backslashreplace")
 
 
@@ -108,7 +108,7 @@ Page = Callable[[Request], Awaitable[Response]]
 
 
 def hurried(page: Page) -> Page:
-    """Ends a page soon if it does not get its answers while something is known to be broken, and says what that is."""
+    """Fails a slow page early while the cluster has a known problem, and names that problem."""
 
     @wraps(page)
     async def handle(request: Request) -> Response:
@@ -124,9 +124,9 @@ def hurried(page: Page) -> Page:
 
 _HURRIED_S_MAX: Final = 2.0
 OFFSETS_MS_MAX: Final = 1_500
-"""Pages leave out the offsets of leaders that need longer: they may hang, or lack the replicas to know them."""
+"""How long pages wait for offsets. A slower leader may hang, or lack the replicas to know them."""
 ROWS_MAX: Final = 100
-"""Of a table. More are on further pages."""
+"""The number of table rows on one page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +177,7 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
             try:
                 notice = Notice(await do(request, form))
             except (KafkaError, RegistryUnavailableError) as error:
-                # A change can have many parts, and after a time-out nobody knows.
+                # A change can have many parts, and after a timeout its outcome is unknown.
                 notice = Notice(f"That has failed, at least in part: {error}", is_error=True)
             except (DeployError, RegistryError, ValueError, KeyError) as error:
                 reason = str(error.args[0] if isinstance(error, KeyError) else error)
@@ -197,7 +197,7 @@ def check_form(visit: Visit, form: FormData) -> None:
 
 
 def within(visit: Visit, address: str) -> str:
-    """The same page among the addresses of this visit, so that nobody is sent to another site."""
+    """Maps an address to the same page within this visit, so that a redirect never leads to another site."""
     parts = urlsplit(address)
     path = f"{visit.root}/{parts.path.removeprefix(visit.root).lstrip('/')}"
     return f"{path}?{parts.query}" if parts.query else path

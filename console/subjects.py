@@ -12,7 +12,7 @@ from ..schemas.resolver import Version, context_of, get_version
 from ..schemas.wire_format import SchemaId
 
 DETAILS_S_MAX: Final = 1.5
-"""For details that need a request each. A page leaves out those that a distant registry has not given by then."""
+"""The time allowed for details that need a request each. A page leaves out those that arrive later."""
 _FORBIDDEN: Final = 403
 
 
@@ -55,7 +55,7 @@ class Subject:
 
 
 def subject_names(client: RegistryClient, deleted: bool = False) -> list[str]:
-    """Those of the default context come first."""
+    """Returns the names of all subjects, those of the default context first."""
     names = map(str, client.get("/subjects", deleted=deleted))
     return sorted(names, key=lambda name: (context_of(name), name))
 
@@ -79,7 +79,7 @@ def latest_versions(client: RegistryClient, names: Iterable[str]) -> dict[str, L
 
 
 def describe_subject(client: RegistryClient, name: str, version: int | None) -> Subject:
-    """Without a version, it shows the latest."""
+    """Describes a subject at one version, by default the latest."""
     path = path_of("subjects", name, "versions")
     versions, live = _numbers(client.get(path, deleted=True)), _numbers(client.find(path) or ())
     shown = get_version(client, name, version or (live or versions)[-1])
@@ -90,7 +90,7 @@ def describe_subject(client: RegistryClient, name: str, version: int | None) -> 
 
 
 def rules_of(client: RegistryClient, name: str) -> Rules:
-    """Its own, or those that it inherits."""
+    """Returns a subject's own settings, or those that it inherits."""
     own = _setting(client, path_of("config", name))
     config = _setting(client, path_of("config", name), defaultToGlobal=True) or _setting(client, "/config")
     mode = _setting(client, path_of("mode", name), defaultToGlobal=True)
@@ -138,5 +138,5 @@ def _setting(client: RegistryClient, path: str, **query: object) -> dict[str, An
 
 
 def _numbers(values: Iterable[Any]) -> list[int]:
-    """:raises TypeError: one is no whole number"""
+    """:raises TypeError: one is not an integer"""
     return sorted(map(int.__index__, values))

@@ -38,7 +38,7 @@ ROOTS: Final = "/visit/"
 VISIT_S_MAX: Final = 12 * 3600.0
 """A visit ends after this time without a request. A live view that is open is one request."""
 VISITS_MAX: Final = 100
-"""Beyond that, the user with the most visits loses one."""
+"""The limit on visits. Above it, the user with the most visits loses one."""
 _USER_LENGTH_MAX: Final = 255
 REQUEST_MS_MAX: Final = 8_000
 """People do not wait longer than this for a page."""
@@ -60,7 +60,7 @@ class Notice(NamedTuple):
 
 
 class Desk:
-    """What all visitors with the same rights share: the connection to the cluster, its history, and the load."""
+    """The state that all visitors with the same rights share: the cluster connection, its history, and the load."""
 
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
         """`settings` are those of the client."""
@@ -109,7 +109,7 @@ class Visit:
 
     @contextlib.asynccontextmanager
     async def request(self) -> AsyncIterator[None]:
-        """For the time of one request. :raises VisitEndedError: `end` has cancelled it"""
+        """Tracks a request for the duration of the block. :raises VisitEndedError: `end` has cancelled it"""
         until_end = asyncio.timeout(None)
         self._requests[until_end] = asyncio.current_task()
         try:
@@ -172,8 +172,8 @@ class Visitors:
         return visit
 
     def ticket(self) -> str:
-        """A token for one visit. For the command line of a browser: everybody on this machine can read it, as long as
-        the browser runs.
+        """Returns a token that works only once. It is meant for a browser's command line, which every user of this
+        machine can read while the browser runs.
         """
         ticket = secrets.token_urlsafe(24)
         self._tickets.add(ticket)

@@ -266,7 +266,7 @@ class CorruptRecordError(RetriableError, code=ErrorCode.CORRUPT_MESSAGE, status=
     """A record batch failed its checks (CRC, length, format or count)."""
 
     topic_partition: TopicPartition | None = None
-    """Set by a consumer if no replica has a whole copy of this partition's next records."""
+    """Set by a consumer if no replica has an intact copy of this partition's next records."""
 
 
 class UnknownTopicOrPartitionError(RetriableError, code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, status="NOT_FOUND"):

@@ -1,4 +1,4 @@
-"""What every route asks before it shows or changes anything."""
+"""The access check that every route makes before it shows or changes anything."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Any, Final, Protocol
 
 CLIENT: Final = "klamm.client"
-"""The key, in the scope of a request, of the user or else the address. Requests with the same one share limits."""
+"""The ASGI scope key that identifies the client: its user, or else its address. Limits apply per client."""
 
 
 class Action(StrEnum):

@@ -1,4 +1,6 @@
-"""Asks the brokers who a client is and what it may do. The rules for both are theirs, and are not repeated here."""
+"""Asks the brokers who a client is and what it may do. The brokers own both decisions, so their rules are not repeated
+here.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +71,7 @@ class Brokers:
         own_mechanism = None if self._config.sasl_mechanism == OAUTHBEARER else self._config.sasl_mechanism
         self._password_mechanism = password_mechanism or own_mechanism or MECHANISMS[0]
         self._cluster = ClusterClient(self._config)
-        # Neither is ever taken back: during a rolling change, brokers answer differently.
+        # Neither flag is ever reset, because brokers answer differently during a rolling change.
         self.needs_login = False  # the registry itself is a user, so its clients must be users, too
         self.has_authorizer = False
 
@@ -82,7 +84,8 @@ class Brokers:
         await self._cluster.close()
 
     async def probe(self, *, with_rights: bool) -> None:
-        """Finds out whether the cluster is secure, and `with_rights` whether it tells the rights of others.
+        """Finds out whether the cluster is secure. If `with_rights` is set, also checks that it reveals the rights of
+        other users.
 
         :raises KafkaError: it does not answer, or refuses
         """

@@ -53,7 +53,7 @@ class Call:
         self.query = dict(self.pairs)
 
     def flag(self, name: str) -> bool:
-        """A parameter that is true or false, in any case of letters."""
+        """A parameter that is true or false, ignoring case."""
         return self.query.get(name, "").lower() == "true"
 
     def page(self, entries: list[Entry]) -> list[Entry]:
@@ -126,7 +126,7 @@ class Call:
         return bodies.parse(bytes(data))
 
     async def ask(self, decide: Callable[[State, Answers], Entry]) -> Entry:
-        """Runs a decision that changes nothing, on the state as it is."""
+        """Runs a read-only decision on the current state."""
 
         async def attempt(answers: Answers) -> Entry:
             return decide(self.store.state, answers)

@@ -15,7 +15,7 @@ _MESSAGES_MAX: Final = 50
 
 
 class Verdict(NamedTuple):
-    """The reasons to refuse a schema, and the hazards that are none."""
+    """The reasons to refuse a schema, and the hazards that only cause a warning."""
 
     errors: list[str]
     warnings: list[str]

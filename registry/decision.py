@@ -1,4 +1,4 @@
-"""What a decision returns, and how it learns about schemas without parsing one. Pure.
+"""The result of a decision, and how a decision learns about schemas without parsing them. Pure.
 
 Only the sandbox parses. A decision that lacks one of its answers raises `Unanswered`, and is run again with it.
 """

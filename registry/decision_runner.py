@@ -16,7 +16,7 @@ from .errors import Code, RegistryError
 Result = TypeVar("Result")
 
 WAITING_PER_CLIENT_MAX: Final = 200
-"""A request goes on waiting, with its body, after its connection is closed."""
+"""Bounds memory: a waiting request keeps its body even after its connection is closed."""
 _CACHED_CHARACTERS_MAX: Final = 32_000_000
 _ENTRY_OVERHEAD: Final = 500
 
@@ -34,7 +34,7 @@ class Parser(Protocol):
 
 
 class DecisionRunner:
-    """Caches the texts of valid schemas, because every producer registers its schema again when it starts."""
+    """Runs decisions. It caches valid schemas, because every producer registers its schema again when it starts."""
 
     def __init__(self, parser: Parser) -> None:
         self._parser = parser
@@ -67,7 +67,7 @@ class DecisionRunner:
 
     @asynccontextmanager
     async def _worker_slot(self, client: str) -> AsyncIterator[None]:
-        """A schema can keep a worker busy for seconds, so no client gets all of them."""
+        """Waits for a worker. A schema can keep one busy for seconds, so no client may occupy all of them."""
         if self._waiting[client] >= WAITING_PER_CLIENT_MAX:
             raise RegistryError(Code.UNAVAILABLE, "Too many of your schemas are waiting to be parsed. Try again.")
         self._waiting[client] += 1

@@ -13,7 +13,7 @@ from .state import State
 from .version import Version
 
 _STILL_LIVE: Final = "is still live. Soft-delete it, then repeat this request."
-_ALREADY_HIDDEN: Final = "is already soft-deleted. To remove it for good, add permanent=true."
+_ALREADY_HIDDEN: Final = "is already soft-deleted. To remove it permanently, add permanent=true."
 
 _IDS_PER_RECORD: Final = 1000
 

@@ -26,11 +26,11 @@ from ..faults.seen_request import SeenPartition, SeenRequest
 from ..proto.kafka_types import ConnectionCutError
 
 _BODY_BYTES_MAX: Final = 64 << 20
-"""More than the registry takes, so that it refuses a body that was cut off here."""
+"""Larger than the registry's own limit, so that it refuses a body that was truncated here."""
 
 
 class RegistryAgent(Agent):
-    """Like that of a broker, but a fault for all APIs means those of Kafka."""
+    """The fault agent of a registry. Unlike a broker's, it ignores faults that name no API, which mean Kafka's."""
 
     def __init__(self, control_socket: Path) -> None:
         super().__init__(REGISTRY_ID, control_socket, end_fetches=lambda: None)
@@ -96,7 +96,7 @@ class _Call:
         return _Response(first["status"], first.get("headers", []), b"".join(each.get("body", b"") for each in parts))
 
     async def _receive(self) -> Message:
-        """The work goes on if the client leaves, so the application never hears of that."""
+        """Hides a client's disconnect from the application, so that the work continues."""
         return self._unread.pop() if self._unread else await asyncio.Future[Message]()
 
     def can_fail(self, rule: FaultRule) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps a state up with the log, and tells when it has caught up."""
+"""Applies the log to the state as it grows, and reports when the state has caught up."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _RETRY_S: Final = 0.1
 
 
 class Follower:
-    """`replay` is always whole: a new one replaces it only when it has been read to the end."""
+    """Follows the log. `replay` is always complete: a new one replaces it only after it has been read to the end."""
 
     def __init__(self, log: Log, info: LogInfo, default_level: str, counters: Counter[str]) -> None:
         self._log = log
@@ -39,7 +39,7 @@ class Follower:
             # A record may be missing because of a change beyond the end that was asked for. So ask again after a gap.
             while await self._read_to(replay, await self._log.end_offset()):
                 is_compacted = True
-            # In a longer time, the tombstone of a record that was read could have gone unseen.
+            # If the load took longer, a tombstone for a record that was already read may have been missed.
             if not is_compacted or clock() - started < self._info.tombstone_retention_s:
                 break
             logger.warning("registry_load_repeated reason=it took longer than delete.retention.ms")
@@ -57,7 +57,7 @@ class Follower:
                 await self._follow()
                 self._failure = None
             except (LogError, UnusableTopicError) as error:
-                logger.debug("registry_read_failed error=%s", error)  # whoever waits for it reports it
+                logger.debug("registry_read_failed error=%s", error)  # the caller that waits for it reports the error
                 self._failure = error if isinstance(error, UnusableTopicError) else None
                 await asyncio.sleep(_RETRY_S)
             self._progress.set()

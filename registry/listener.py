@@ -33,9 +33,9 @@ HEAD_BYTES_MAX: Final = 32 * 1024
 FIRST_REQUEST_S_MAX: Final = 10.0
 """The time limit for the TLS handshake and the headers of the first request."""
 REQUEST_S_MAX: Final = 60.0
-"""From the headers of a request to its response."""
+"""The time limit from the headers of a request to its response."""
 IDLE_S_MAX: Final = 120.0
-"""To take a response, and to send the headers of the next request."""
+"""The time a client has to read a response and send the headers of its next request."""
 STOP_S_MAX: Final = 5.0
 _BACKLOG: Final = 1024
 _ACCEPT_PAUSE_S: Final = 0.1
@@ -186,7 +186,9 @@ class Listeners:
                 accepted.close()
 
     def _admit(self, connection: Connection) -> None:
-        """A new connection always gets a place. The address with the most loses one: an idle one, and the oldest."""
+        """Admits a new connection. At the limit, the address with the most connections loses one, preferably its oldest
+        idle one.
+        """
         if len(self.connections) >= self._settings.connections_max:
             counts = Counter(each.host for each in (*self.connections, connection))
             evicted = max(self.connections, key=lambda each: (counts[each.host], not each.is_busy))

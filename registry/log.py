@@ -1,4 +1,4 @@
-"""What the store needs of its topic. `cluster_log.py` has the real one."""
+"""The interface that the store needs of its topic. `cluster_log.py` implements it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 
 class LogError(Exception):
-    """The cluster did not do it, or did not say so. Another attempt may succeed."""
+    """The cluster failed the request, or did not confirm it. Another attempt may succeed."""
 
 
 class UnusableTopicError(Exception):

@@ -1,7 +1,9 @@
-"""Finds out who sends a request: by Basic, a bearer token or a certificate. The brokers decide; this remembers.
+"""Finds out who sends a request: by Basic, a bearer token or a certificate. The brokers decide, and this module caches
+their answers.
 
 Only different guesses count as failed logins. So an application that repeats an old password does not lock out others
-at its address. Whoever must wait gets no answer from the cache either, which would tell a right guess from a wrong one.
+at its address. A client that is rate limited gets no answer from the cache either, because that would reveal whether
+its guess was right.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from .errors import Code, RegistryError
 logger = logging.getLogger(__name__)
 
 REFUSAL_S_MAX: Final = 1.0
-"""How long a refusal is remembered: what an operator has just allowed should work."""
+"""How long a refusal is cached. It is short, so that a login that an operator has just allowed soon works."""
 _LOGINS_MAX: Final = 10_000
 _CHECKS_AT_ONCE_MAX: Final = 8
 """Fewer than the failures that the rate limit allows, because it counts checks that are under way."""
@@ -56,7 +58,9 @@ class Logins:
         self._log = BoundedLog(logger)
 
     async def caller(self, authorization: str | None, certificate: bytes | None, host: str) -> Caller:
-        """The header counts before the certificate. :raises RegistryError: the client is not let in"""
+        """Returns the caller. The header takes precedence over the certificate. :raises RegistryError: the client is
+        not let in
+        """
         if authorization is None and certificate is None:
             if self._brokers.needs_login:
                 raise RegistryError(Code.UNAUTHORIZED, _HOW)

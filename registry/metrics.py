@@ -21,7 +21,7 @@ _COUNTERS: Final = {
 
 
 class RequestMetrics:
-    """By method and status. Clients choose neither subjects nor other texts as labels, so the number is bounded."""
+    """Counts requests by method and status. No label is chosen by clients, so the number of series is bounded."""
 
     def __init__(self) -> None:
         # Prometheus sees no increase in a series that begins with 1, and would miss the first errors.

@@ -37,7 +37,7 @@ _EXTRA_HEADERS: Final = {
 
 
 def with_readiness(app: ASGIApp, not_ready: Callable[[], str | None]) -> ASGIApp:
-    """Adds `/readyz`, for those who know only the registry's URL. It needs no login, so it does not give the reason."""
+    """Adds `/readyz`, for probes that know only the registry's URL. It needs no login, so it gives no reason."""
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
         chosen = app

@@ -76,7 +76,7 @@ class Key(NamedTuple):
 
 
 class OddRecordError(ValueError):
-    """A record is not in the format above."""
+    """A record is not in the format that the module docstring describes."""
 
 
 def encode(change: Change, seq: int, node: int, topic: str) -> tuple[bytes, bytes]:

@@ -1,5 +1,5 @@
-"""Which ACLs of the cluster apply to a subject (docs/operations/registry.md has the table), and a short memory of the
-answers.
+"""Which ACLs of the cluster apply to a subject (docs/operations/registry.md has the table), and a short-lived cache of
+the answers.
 
 `T-key` and `T-value` follow the topic T. All other subjects, such as Protobuf imports and record names, are shared:
 serializers use them for any topic. So every producer may create one, and every producer and consumer may read it. To
@@ -42,7 +42,7 @@ _OPERATIONS: Final = {
 
 
 def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
-    """The rights of which a caller needs one. None stands for the registry, or a whole context. Pure."""
+    """Returns rights of which the caller needs at least one. None stands for the registry, or a whole context. Pure."""
     if subject is None:
         needed = Operation.DESCRIBE_CONFIGS if action is Action.READ else Operation.ALTER_CONFIGS
         return (Right(needed, ResourceType.CLUSTER, CLUSTER_NAME),)

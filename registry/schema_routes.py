@@ -14,7 +14,7 @@ from .version import Json, Version
 
 
 async def get_by_id(call: Call, number: str) -> Json:
-    """Every consumer sends this request, so a known id is served from memory."""
+    """Returns a schema by its id. Every consumer sends this request, so a known id is served from memory."""
     version = await call.formatted(await _known(call, number))
     response = version.to_json()
     del response["id"]
@@ -101,7 +101,7 @@ async def _known(call: Call, number: str) -> Version:
 
 
 def _best(versions: list[Version], hint: str) -> Version:
-    """Of the versions with one schema, that of the hinted subject, or else a live one."""
+    """Picks one of the versions that have a schema: that of the hinted subject, or else a live one."""
     if len(versions) == 1:
         return versions[0]
     hinted = join(versions[0].context, split(hint)[1])
@@ -109,7 +109,9 @@ def _best(versions: list[Version], hint: str) -> Version:
 
 
 def _first_holder(versions: list[Version]) -> Version:
-    """Two schemas can have the same hash. The older one keeps the GUID, even if it is soft-deleted."""
+    """Returns the version that owns a GUID. If two schemas have the same hash, the older one keeps it, even if it is
+    soft-deleted.
+    """
     context = min(versions, key=attrgetter("timestamp_ms")).context
     return min(versions, key=lambda each: (each.context != context, each.id, each.deleted))
 

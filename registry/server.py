@@ -46,7 +46,7 @@ logger = logging.getLogger(__name__)
 _RETRY_S: Final = 0.25
 _FIRST_RETRY_S: Final = 0.02
 _PATIENCE_S: Final = 3.0
-"""Brokers that were started at the same time may need this long. Until then it tries often, and does not warn."""
+"""How long brokers that start at the same time may need. Until then, the registry retries without a warning."""
 _REMIND_S: Final = 30.0
 _PROBE_S: Final = 2.0
 _NEW_OBJECTS_AT_START: Final = 1_000_000
@@ -66,7 +66,7 @@ class RegistryServer:
             from .faults import RegistryAgent
 
             self._agent = RegistryAgent(control_socket)
-            # Brokers neither show its requests to the test, nor aim faults at them.
+            # Brokers neither show its requests to the test, nor inject faults into them.
             settings = replace(settings, client={**settings.client, "client_id": f"{KIT_CLIENT_PREFIX}-registry"})
         self._settings = settings
         self._brokers = Brokers(settings.client, settings.password_mechanism)
@@ -186,7 +186,7 @@ class RegistryServer:
 
 @contextmanager
 def _making_long_lived_objects() -> Iterator[None]:
-    """Garbage collections would take a quarter of the time to load the schemas, and later stall requests."""
+    """Pauses garbage collection, which would take a quarter of the load time, and later stall requests."""
     thresholds = gc.get_threshold()
     gc.set_threshold(_NEW_OBJECTS_AT_START, *thresholds[1:])
     try:
@@ -197,5 +197,5 @@ def _making_long_lived_objects() -> Iterator[None]:
 
 
 def _may_pass(error: KafkaError) -> bool:
-    """While a cluster starts, it may have too few brokers for the topic."""
+    """True if the error may be temporary. While a cluster starts, it may have too few brokers for the topic."""
     return error.retriable or isinstance(error, InvalidReplicationFactorError)

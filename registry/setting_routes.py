@@ -20,7 +20,7 @@ async def set_config(call: Call, name: str = "") -> object:
     """Responds with the keys that were set."""
     scope = await _scope(call, name, Action.CONFIGURE)
     settings = bodies.settings(await call.body())
-    if alias := settings.get("alias"):  # it leads the requests of others there, with their rights
+    if alias := settings.get("alias"):  # an alias redirects the requests of other users, with their rights
         await call.require(Action.CONFIGURE, qualify(alias, split(scope)[0]))
     return await call.store.write(lambda state: configuration.set_config(state, scope, settings))
 
@@ -69,7 +69,9 @@ async def get_server_version(call: Call) -> Json:
 
 
 async def list_associations(call: Call, *resource: str) -> list[Json]:
-    """There are none. It needs no right: confluent-kafka asks before its first record, and stops at a refusal."""
+    """Returns an empty list. It needs no right, because confluent-kafka asks before its first record and stops if
+    refused.
+    """
     return []
 
 

@@ -96,7 +96,7 @@ def _parse_networks(text: str) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class RegistrySettings:
-    """All that a registry is told. docs/operations/registry.md lists the keys."""
+    """The settings of a registry. docs/operations/registry.md lists the keys."""
 
     listeners: tuple[Listener, ...] = setting(
         "listeners", (Listener("http", Address("127.0.0.1", 8081)),), _parse_listeners, "Where the API is served."
@@ -131,7 +131,7 @@ class RegistrySettings:
         "host.name", tuple[str, ...](), _parse_names, "Names by which a proxy asks for a registry on loopback."
     )
     proxies: tuple[str, ...] = setting(
-        "trusted.proxies", tuple[str, ...](), _parse_networks, "Proxies whose X-Forwarded-For is believed."
+        "trusted.proxies", tuple[str, ...](), _parse_networks, "Proxies whose X-Forwarded-For is trusted."
     )
     connections_max: int = setting("max.connections", 1_000, parse_int(minimum=1), "Of all listeners together.")
     stored_bytes_max: int = setting(
@@ -144,7 +144,7 @@ class RegistrySettings:
     tls: TlsConfig | None = None
     monitoring: MonitoringConfig = field(default_factory=MonitoringConfig)
     remarks: tuple[str, ...] = ()
-    # The code that runs a node's process asks for these two. Instances need no ids, and are no nodes to each other.
+    # The code that runs a node's process asks for these two. Instances need no ids, and do not talk to each other.
     node_id: int = 1
     network: NodeNetwork = field(default_factory=NodeNetwork)
 

@@ -12,7 +12,7 @@ from .version import Json, Version
 STORED_BYTES_MAX: Final = 512 << 20
 """The default of the setting."""
 DELETED_ID_BYTES: Final = 600
-"""Is kept after a hard delete. It is less than any version, so a delete always makes room."""
+"""What a hard delete leaves behind. It is less than any version, so a delete always makes room."""
 _ENTRY_BYTES: Final = 1500  # the objects of an entry, its places in the indexes, and the key of its record
 _REFERENCE_BYTES: Final = 500
 _ELEMENT_BYTES: Final = 100

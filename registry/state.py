@@ -107,7 +107,7 @@ class State:
         return 0
 
     def put(self, item: Item, value: Any) -> None:
-        """Sets an item that is no version to a value from `decode_value`."""
+        """Sets an item other than a version to a value from `decode_value`."""
         match item.type:
             case KeyType.DELETE_SUBJECT:
                 for version in self.versions(item.name):
@@ -163,7 +163,7 @@ class State:
         return len(holders)
 
     def _index_keys(self, version: Version) -> Iterator[tuple[dict[Any, dict[_Place, None]], Any]]:
-        """Where `put_version` has entered it."""
+        """Returns the index entries that `put_version` made for a version."""
         yield self._by_id, (version.context, version.id)
         yield self._by_guid, version.guid
         yield from ((self._referrers, place) for place in dict.fromkeys(version.referenced()))

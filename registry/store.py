@@ -222,7 +222,9 @@ class Store:
             self._wants_lease.clear()
 
     async def _keep_up(self) -> None:
-        """Watches the cluster, and writes the tombstones that are due, whichever instance has made them so."""
+        """Watches the cluster, and writes the tombstones that are due, whichever instance made their
+        records obsolete.
+        """
         while True:
             await asyncio.sleep(_UPKEEP_S * self._random.uniform(0.5, 1.5))
             try:

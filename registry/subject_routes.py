@@ -70,7 +70,7 @@ async def register(call: Call, name: str) -> Json:
     submission = (await _submission(call, subject, await call.body()))._replace(force=call.flag("force"))
     now_ms = time.time_ns() // 1_000_000
     may_evolve = await call.may(Action.EVOLVE, submission.subject)
-    # Ids belong to the whole context: the highest one would leave none for others, for good.
+    # Ids are shared by the context. Taking the highest one would permanently leave none for others.
     has_refused_id = submission.id is not None and not await call.may(Action.CONFIGURE, None)
 
     def decide(state: State, answers: Answers) -> Decision:

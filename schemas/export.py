@@ -61,7 +61,7 @@ def parse_export(text: str) -> Export:
                 return export
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         pass
-    raise ValueError("it is no export of schemas, or it is damaged")
+    raise ValueError("it is not an export of schemas, or it is damaged")
 
 
 def export_registry(client: RegistryClient) -> Export:

@@ -100,7 +100,9 @@ def _add_versions(client: RegistryClient, export: Export, there: Export, left: s
 
 
 def _soft_delete(client: RegistryClient, version: dict[str, Any], there: Export) -> None:
-    """With the last live version of a subject, a registry removes its mode and its settings."""
+    """Soft-deletes a version. If it is the subject's last live one, a registry also removes the mode and
+    the settings.
+    """
     subject = version["subject"]
     delete(client, subject, version["version"], permanent=False)
     client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)
@@ -115,7 +117,9 @@ def _set_config(client: RegistryClient, name: str, config: dict[str, Any]) -> No
 
 @contextmanager
 def _importing(client: RegistryClient, subjects: list[str], modes: dict[str, str]) -> Iterator[None]:
-    """After a failure the subjects stay in the mode, so that nobody takes the versions that are still missing."""
+    """Puts subjects into IMPORT mode. After a failure they stay in it, so that nobody takes the missing version
+    numbers.
+    """
     try:
         for subject in subjects:
             client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)
@@ -139,7 +143,7 @@ def _add(client: RegistryClient, version: dict[str, Any], force: bool = False) -
 
 
 def _use_up_id(client: RegistryClient, context: str, highest: int) -> None:
-    """The API has no request for this, so a schema gets the id and is deleted for good."""
+    """The API has no request for this, so a schema gets the id and is then deleted permanently."""
     subject = context + _PLACEHOLDER
     text = json.dumps({"type": "fixed", "name": f"{_PLACEHOLDER}_{highest}", "size": 1}, separators=(",", ":"))
     client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)

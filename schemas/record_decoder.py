@@ -24,7 +24,7 @@ class Content(NamedTuple):
     text: str = ""
     problem: str = ""
     error: RegistryError | None = None
-    """If the problem is that the schema could not be had."""
+    """Set if the problem is that the schema could not be fetched."""
 
 
 class Misfit(NamedTuple):

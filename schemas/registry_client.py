@@ -56,7 +56,7 @@ class RegistrySettings:
     has_cluster_users: bool = False
     """It belongs to the cluster, so it may learn the passwords of the cluster's users."""
     login_advice: str = ""
-    """Is added to the message if the registry asks for a login."""
+    """Added to the message if the registry asks for a login."""
     user_agent: str = "klamm"
     timeout_s: float = 5.0
     """The time limit for each instance."""

@@ -1,7 +1,8 @@
 """Checks and compares schemas, and encodes and decodes records, in processes with limits on time and memory.
 
-Whoever may register a schema or write to a topic chooses the input. Some inputs make a library build billions of items,
-or nest them until the process fails. Here they end only the process that works on them (`worker.py`).
+The input is untrusted: it comes from anyone who may register a schema or write to a topic. Some inputs make a library
+build billions of items, or nest them until the process fails. Here they end only the process that works on them
+(`worker.py`).
 """
 
 from __future__ import annotations
@@ -160,7 +161,7 @@ def _until_worker_ends(worker: WorkerProcess, action: str, jobs: dict[int, Job])
 
 
 class Sandbox:
-    """`BlockingSandbox` for asyncio. A request that is cancelled while it runs goes on, within its limits."""
+    """`BlockingSandbox` for asyncio. A request that is cancelled while it runs continues, within its limits."""
 
     def __init__(self, *, extra: str = "registry") -> None:
         self._blocking = BlockingSandbox(extra=extra)

@@ -57,7 +57,7 @@ class Forms:
     normalized: str
     """The same with `normalize=true`. It is equal for the source of a Protobuf file and for its descriptor."""
     hazard: str = ""
-    """A fault of the schema itself that Confluent's registry can accept, in sentences with the way out."""
+    """A fault of the schema itself that Confluent's registry can accept, in sentences that say how to fix it."""
     is_invalid_if_new: bool = False
     """A new version may have that fault only where the setting `validateNewSchemas` is false."""
 
@@ -92,11 +92,11 @@ class Difference:
     problem: str
     """Continues the path to a sentence: `is new and has no default`."""
     remedy: str
-    """A sentence with the way out."""
+    """A sentence that says how to fix it."""
     is_incompatible: bool = True
     """False for a hazard: Confluent's registry accepts the change, but data can be lost or misread."""
     is_remark: bool = False
-    """True for advice that is no hazard either. It is shown with the hazards, and never refuses a version."""
+    """True for advice that is not even a hazard. It is shown with the hazards, and never refuses a version."""
 
     def __str__(self) -> str:
         return f"{self.path} {self.problem}. {self.remedy}"

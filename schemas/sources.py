@@ -95,7 +95,7 @@ def _model_schema(source: str) -> str:
     try:
         model = getattr(importlib.import_module(module), name)
         if not hasattr(model, "model_json_schema"):
-            raise TypeError("it is no model of pydantic 2")
+            raise TypeError("it is not a pydantic 2 model")
         return json.dumps(model.model_json_schema())
     except Exception as error:  # the user's module can raise anything
         raise InvalidSchemaError(f"{source} cannot be loaded: {type(error).__name__}: {error}") from error

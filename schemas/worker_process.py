@@ -29,7 +29,7 @@ class WorkerEndedError(Exception):
 
 
 class WorkerProcess:
-    """Starts again when it is needed after an end. One thread uses it at a time, and any thread may `close` it."""
+    """A worker process, restarted on demand. One thread uses it at a time, and any thread may `close` it."""
 
     def __init__(self, extra: str) -> None:
         self._extra = extra
@@ -102,7 +102,7 @@ class WorkerProcess:
                 process.stdin.close()
 
     def close(self) -> None:
-        """Ends the process for good."""
+        """Ends the process, and does not start it again."""
         self._is_closed = True
         self.end()
 

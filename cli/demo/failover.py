@@ -142,7 +142,7 @@ def _report(outcome: DemoOutcome, seconds: float) -> None:
         waits = sorted(fault.waits)
         median = waits[len(waits) // 2]
         rows.append((fault.name, f"{longest:.2f} s", f"{median:.2f} s", f"{fault.recovered_seconds:.1f} s"))
-    title = "how long the partitions could not be written, and when all was well again"
+    title = "how long the partitions could not be written, and when the cluster had recovered"
     print_table(("fault", "longest", "median", "recovery"), rows, title=title)
     verdict = outcome.verdict
     for failure in outcome.failures[:BREACHES_SHOWN]:

@@ -137,10 +137,10 @@ class FaultScript:
             self._wait(lambda: consumer.poll(100), "the consumer to get the damaged records")
         repair = self._wait(lambda: self._repair_on(leader), f"broker-{leader} to report the repair")
         self._announce(f"broker-{leader} says: {repair.message}", "recovery")
-        self._announce("the consumer has got the whole records, and no error", "recovery")
+        self._announce("the consumer received intact records, and no error", "recovery")
         self._end(measured, f"a flipped bit in a leader's log (broker-{leader})")
 
-    # --- what is waited for --------------------------------------------------------------------------------------
+    # --- wait conditions -----------------------------------------------------------------------------------------
 
     def _topic_now(self) -> TopicDescription | None:
         return self._cluster.observer.topic(self._topic)

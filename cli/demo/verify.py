@@ -61,7 +61,7 @@ def converged_high_watermarks(cluster: LocalCluster, topic: str) -> list[int]:
                     return None
         return [high_watermarks[partition] for partition in range(len(description.partitions))]
 
-    return cluster.wait_until(converged, timeout_s=CONVERGE_SECONDS_MAX, what="all replicas to hold the same")
+    return cluster.wait_until(converged, timeout_s=CONVERGE_SECONDS_MAX, what="all replicas to be identical")
 
 
 def verify(

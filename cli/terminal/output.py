@@ -34,7 +34,7 @@ SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 PROFILE: Final = "profile"
 """The key of the option --profile in `context.meta`."""
 GIVEN_SERVERS: Final = "given_servers"
-"""The same for --bootstrap-servers as the user has typed it."""
+"""The key in `context.meta` of --bootstrap-servers, as the user typed it."""
 
 
 def servers_of(context: typer.Context, servers: str | None) -> str | None:
@@ -53,7 +53,7 @@ def _chosen(context: typer.Context, servers: str | None) -> str | None:
 
 
 def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
-    """Returns the option of all commands that connect to a cluster. Kafka's tools know it without the last letter."""
+    """Returns the option of all commands that connect to a cluster. Kafka's tools spell it --bootstrap-server."""
     return typer.Option(
         "--bootstrap-servers",
         "--bootstrap-server",
@@ -89,7 +89,7 @@ def client_errors() -> Iterator[None]:
         fail(str(error), code=2)
     except KafkaError as error:
         is_late = error.error_code is ErrorCode.REQUEST_TIMED_OUT
-        fail(f"{error}. To see whether the cluster is well, run: klamm status" if is_late else str(error))
+        fail(f"{error}. To check the cluster's health, run: klamm status" if is_late else str(error))
     except UnicodeError:  # its message would show a part of the text, which may be a password
         fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
     except ValueError as error:
@@ -117,7 +117,7 @@ def fail(message: str, *, code: int = 1) -> None:
 
 
 def cluster_at(bootstrap_servers: str | None) -> str:
-    """Names a cluster in a sentence. Whatever deletes does that, in its question and in its result."""
+    """Names a cluster in a sentence. Every command that deletes uses it in its prompt and in its result."""
     from ...client.config import DEFAULT_BOOTSTRAP_SERVERS
 
     return f"the cluster at {bootstrap_servers or DEFAULT_BOOTSTRAP_SERVERS}"

@@ -22,7 +22,7 @@ _chosen: Final[list[tuple[str, CountWords]]] = []
 
 @contextmanager
 def naming_cluster(options: Sequence[str], count_words: CountWords) -> Iterator[None]:
-    """While this is open, `with_cluster` adds these options."""
+    """Within this block, `with_cluster` adds these options."""
     _chosen.append((shlex.join(options), count_words))
     try:
         yield

@@ -14,7 +14,7 @@ from ..network.every_broker import ask_each_broker_once
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientWarningInfo(ClientWarning):
-    """One kind of mistake of one client id, on all brokers. The message and the host are those of the last time."""
+    """One kind of mistake by one client id, across all brokers. Message and host are from its last occurrence."""
 
     host: str
     count: int
@@ -30,7 +30,7 @@ class ClientWarningList:
 
     warnings: tuple[ClientWarningInfo, ...]
     unanswered: Mapping[int, str]
-    """Why a broker that the cluster takes for alive has not answered, by its id."""
+    """By broker id, the reason why a live broker did not respond."""
 
 
 class AsyncClientWarningAdmin:
@@ -50,7 +50,7 @@ class AsyncClientWarningAdmin:
 
 
 def joined(responses: Mapping[int, pb.ListClientWarningsResponse | KafkaError]) -> ClientWarningList:
-    """Makes one warning of those that several brokers have given for the same kind and client id."""
+    """Merges the warnings that several brokers gave for the same kind and client id."""
     alike: dict[tuple[str, str], dict[int, pb.ClientWarningDescription]] = {}
     for broker_id, response in responses.items():
         for warning in () if isinstance(response, KafkaError) else response.warnings:

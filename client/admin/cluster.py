@@ -256,7 +256,7 @@ class AsyncAdmin(
 
         With `unclean=True`, a replica that may lack acknowledged records can become leader if no other is available:
         the one with the best log. If you also name the partitions and a `leader`, that broker leads them from now on,
-        even in place of another one, and the other replicas give up the records that it lacks.
+        even in place of another one, and the other replicas set aside the records that it lacks.
         """
         command = cmd.ElectLeadersCommand(
             election_type=cmd.ELECTION_UNCLEAN if unclean else cmd.ELECTION_PREFERRED,
@@ -270,8 +270,8 @@ class AsyncAdmin(
     async def give_up_damaged(
         self, partition: Partition, *, force: bool = False, timeout_ms: int | None = None
     ) -> list[tuple[int, int]]:
-        """Gives up the records of a partition that are damaged on every replica, so that consumers and followers go on
-        after them. Returns their offsets as (first, end); the end is the first offset that is kept.
+        """Gives up the records of a partition that are damaged on every replica, so that consumers and followers skip
+        them. Returns their offsets as (first, end); the end is the first offset that is kept.
 
         :raises PolicyViolationError: a replica that may have them does not answer, and `force` is not set
         :raises LeaderNotAvailableError: the partition has no leader
@@ -334,7 +334,7 @@ class AsyncAdmin(
     ) -> dict[TopicPartition, KafkaError | None]:
         """Begins to move replicas of a broker to the log directories with these paths (KIP-113).
 
-        `describe_log_dirs` shows how far they are. The directory that a replica is in cancels its move.
+        `describe_log_dirs` shows the progress. To cancel a move, name the directory that the replica is in.
 
         :return: for each partition None, or LogDirNotFoundError, or KafkaStorageError if a disk has failed or lacks the
             space. With ReplicaNotAvailableError, the broker has no such replica, and creates it there if it gets one.
@@ -356,7 +356,7 @@ class AsyncAdmin(
     async def set_broker_maintenance(self, broker_id: int, in_maintenance: bool, timeout_ms: int | None = None) -> None:
         """Moves all leaderships away from a broker and keeps them away, until it is called with False.
 
-        The broker goes on copying records, and leads only what no other replica in sync can lead.
+        The broker keeps replicating, and leads only what no other replica in sync can lead.
 
         :raises BrokerIdNotRegisteredError: there is no such broker
         """
@@ -381,7 +381,7 @@ class AsyncAdmin(
         await self._call("UpdateFeatures", pb.UpdateFeaturesRequest(command=command), timeout_ms)
 
     async def add_controller(self, controller_id: int, timeout_ms: int | None = None) -> None:
-        """Gives a vote to a controller that was started to join the cluster (KIP-853). It first copies the metadata.
+        """Adds a controller to the quorum, after it was started to join (KIP-853). It first copies the metadata.
 
         :raises DuplicateVoterError: it already has a vote
         :raises ResourceNotFoundError: no such controller follows the metadata
@@ -457,7 +457,9 @@ def _broker_of(resource: ConfigResource) -> int | None:
 
 
 def _broker_to_ask(resource: ConfigResource) -> int | None:
-    """The only broker that can make a change. Others, such as throttles, must also work for a broker that is down."""
+    """Returns the one broker that must make this change, or None if any can. Throttles, for example, must also be
+    accepted for a broker that is down.
+    """
     is_local = resource.resource_type == ConfigResourceType.BROKER_LOGGER or any(
         name.startswith(("listener.", "sasl.", "ssl.")) for name in resource.configs
     )

@@ -33,9 +33,9 @@ class ConnectionList(NamedTuple):
 
     connections: tuple[ConnectionInfo, ...]
     left_out: int
-    """How many more there are. Each broker lists at most 2,000, the most recently active ones."""
+    """The number of connections that are not listed. Each broker lists its 2,000 most recently active ones."""
     unanswered: Mapping[int, str]
-    """Why a broker that the cluster takes for alive has not answered, by its id."""
+    """By broker id, the reason why a live broker did not respond."""
 
 
 class AsyncConnectionAdmin:
@@ -55,7 +55,7 @@ class AsyncConnectionAdmin:
 
 
 def joined(responses: Mapping[int, pb.ListConnectionsResponse | KafkaError]) -> ConnectionList:
-    """Makes one list of the brokers' responses."""
+    """Merges the brokers' responses into one list."""
     answered = {broker_id: each for broker_id, each in responses.items() if not isinstance(each, KafkaError)}
     found = [_info(broker_id, each) for broker_id, response in answered.items() for each in response.connections]
     return ConnectionList(

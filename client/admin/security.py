@@ -39,7 +39,7 @@ class UserScramCredential(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class StoredCredential:
-    """What the cluster keeps of a user's password, for one mechanism. The password can only be found by guessing."""
+    """The salted hash that the cluster stores of a user's password, for one mechanism."""
 
     user: str
     mechanism: str
@@ -139,9 +139,8 @@ class AsyncSecurityAdmin:
             await self._set_password(user, password, each, iterations, timeout_ms)
 
     async def _mechanisms_of(self, user: str) -> list[str]:
-        """How the user can log in, or the default for a new one.
-
-        What this client itself logs in by comes last: it may be the same user, and must still change the others.
+        """Returns the user's mechanisms, or the default for a new user. This client's own mechanism comes last: if the
+        client is that user, it must stay able to log in until the others are changed.
         """
         own = self._login_mechanism if self._login_mechanism in SCRAM_MECHANISMS else _DEFAULT  # as PLAIN does
         found = [each.mechanism for each in await self.describe_user_scram_credentials() if each.user == user]
@@ -157,9 +156,9 @@ class AsyncSecurityAdmin:
         await self._alter(pb.AlterUserScramCredentialsRequest(upsertions=[upsertion]), timeout_ms)
 
     async def delete_password(self, user: str, mechanism: str | None = _DEFAULT, timeout_ms: int | None = None) -> None:
-        """The user can no longer log in by this mechanism, or by any if it is None.
+        """Deletes the user's credential for this mechanism, or for all if it is None.
 
-        :raises KafkaError: it could not before either
+        :raises KafkaError: the user has no such credential
         """
         for each in await self._mechanisms_of(user) if mechanism is None else [mechanism]:
             request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, each, 0)])
@@ -186,7 +185,7 @@ class AsyncSecurityAdmin:
     async def import_scram_credentials(
         self, credentials: Iterable[StoredCredential], timeout_ms: int | None = None
     ) -> None:
-        """Lets these users log in with the passwords that they had. Replaces those that they have.
+        """Restores exported credentials. They replace the current passwords of these users.
 
         :raises KafkaError: for the first one that is not valid; the others may have been changed
         """
@@ -245,7 +244,7 @@ class AsyncSecurityAdmin:
 
 
 def _batches(items: Iterable[Item]) -> Iterator[list[Item]]:
-    """As many as one request may have."""
+    """Splits the items into groups that each fit into one request."""
     left = iter(items)
     while some := list(islice(left, _ITEMS_PER_REQUEST)):
         yield some

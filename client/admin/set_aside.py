@@ -31,7 +31,7 @@ class AsyncSetAsideAdmin:
         raise NotImplementedError
 
     async def list_set_aside(self) -> list[SetAsideInfo]:
-        """Returns what the running brokers have set aside, the oldest first: of each broker at most 20,000 folders."""
+        """Returns what the running brokers have set aside, oldest first, and at most 20,000 folders per broker."""
         responses: dict[int, pb.ListSetAsideResponse] = await ask_every_broker(
             self._client(),
             "ListSetAside",
@@ -68,7 +68,7 @@ class AsyncSetAsideAdmin:
         return SetAsideChunk(response.segment, response.data, following)
 
     async def drop_set_aside(self, entry: SetAsideInfo) -> None:
-        """Deletes records that were set aside, for good. :raises ResourceNotFoundError: they were dropped before"""
+        """Permanently deletes records that were set aside. :raises ResourceNotFoundError: they were dropped before"""
         await self._call("DropSetAside", pb.DropSetAsideRequest(reference=_reference(entry)), None, entry.broker_id)
 
 

@@ -50,7 +50,7 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def list_share_group_offsets(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, ShareOffsets]:
-        """Returns how far a share group is in some partitions or all, as their leaders see it now. Partitions that
+        """Returns the progress of a share group in some partitions or all, as their leaders see it now. Partitions that
         the group has never subscribed to are left out.
 
         :raises GroupIdNotFoundError: the group does not exist, or is of another type
@@ -65,7 +65,8 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def list_share_group_snapshots(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, ShareSnapshot]:
-        """Returns all that a share group has stored of some partitions or all. `alter_share_group_offsets` takes it.
+        """Returns all that a share group has stored of some partitions or all. Pass it to `alter_share_group_offsets`
+        to restore it.
 
         :raises GroupIdNotFoundError: the group does not exist, or is of another type
         :raises KafkaTimeoutError: a partition has had no leader since the group subscribed

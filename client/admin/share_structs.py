@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class ShareOffsets(NamedTuple):
-    """How far a share group is in one partition. All but the offsets are numbers of records.
+    """The progress of a share group in one partition. All fields except the offsets count records.
 
     If the partition's leader did not answer, `end_offset` and `lag` are None, the other numbers are 0, and the start
     offset is the stored one. It is None only if the partition has had no leader since the group subscribed.
@@ -34,7 +34,7 @@ class ShareRecordState(IntEnum):
 
 
 class ShareRange(NamedTuple):
-    """Consecutive offsets that are alike for a share group. Both ends belong to it."""
+    """Consecutive offsets with the same state in a share group. Both ends are inclusive."""
 
     first_offset: int
     last_offset: int

@@ -1,7 +1,7 @@
 """The methods of Admin and AsyncAdmin for transactions (KIP-664). Their names follow kafka-python.
 
-A consumer with `isolation_level="read_committed"` reads no further than to the first record of an open transaction.
-These methods tell whose it is, and can end it.
+A consumer with `isolation_level="read_committed"` cannot read past the first record of an open transaction. These
+methods find the owner of such a transaction, and can end it.
 """
 
 from __future__ import annotations
@@ -125,8 +125,8 @@ class AsyncTransactionAdmin:
         return {partition: await self._with_leader(partition, ask) for partition in wanted}
 
     async def list_open_transactions(self) -> list[OpenTransaction]:
-        """Returns the transactions that are open at the moment, by partition, the oldest first. Those that keep
-        consumers waiting for long are dead producers, or hang because no coordinator knows them any more.
+        """Returns the transactions that are open at the moment, by partition, the oldest first. Those that block
+        consumers for long belong to dead producers, or hang because no coordinator knows them any more.
         """
         timeout_ms = self._config.request_timeout_ms
         responses: dict[int, pb.DescribeProducersResponse] = await ask_every_broker(
@@ -169,7 +169,9 @@ class AsyncTransactionAdmin:
         return known is not None and known.current_transaction_start_offset == producer.transaction_start_offset
 
     async def _may_describe_all(self) -> bool:
-        """Lists leave out the transactional ids that this client may not see. Asks for one that nobody has."""
+        """True if this client may describe all transactional ids. Lists silently omit those that it may not see, so
+        this asks for an id that does not exist.
+        """
         try:
             await self.describe_transactions([str(uuid4())])
         except TransactionalIdAuthorizationFailedError:

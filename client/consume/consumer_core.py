@@ -91,7 +91,7 @@ class ConsumerCore:
         self._deserializes = config.key_deserializer is not None or config.value_deserializer is not None
         self._context_calls = context_calls(config.key_deserializer, config.value_deserializer)
         self.awaits_deserializers = self._context_calls is not None and self._context_calls.is_async
-        """If so, `take` returns bytes, for `deserialized_async`."""
+        """If True, `take` returns bytes, and `deserialized_async` deserializes them."""
         self._deserializes &= not self.awaits_deserializers
         self.fetcher = Fetcher(config, self.cluster, self.positions, self.lock, on_data)
         self.cluster.on_change.append(self._follow_subscription)
@@ -248,7 +248,7 @@ class ConsumerCore:
             raise IllegalStateError(self.closed_reason)
         if self._refused is not None:
             error, self._refused = self._refused, None
-            self._loop.call_soon_threadsafe(self._look)  # in case the user goes on all the same
+            self._loop.call_soon_threadsafe(self._look)  # in case the user continues anyway
             raise error
         # With the garbage collector running, a poll took 50% longer.
         polled = without_collector(partial(self._take, records_max, taken))
@@ -438,9 +438,9 @@ class ConsumerCore:
             await asyncio.sleep(self.cluster.pause_ms(backoff.next_ms()) / 1000)
 
     def _hidden_topic(self) -> KafkaError | None:
-        """The error for a topic that this client may not read. Otherwise it would look like one without records.
+        """Returns the error for a subscribed topic that this client may not read, which would otherwise look empty.
 
-        The leader of a group also watches topics of other members, and those are not its user's business.
+        Topics that a group leader only watches for other members are ignored.
         """
         wanted = self.subscribed or {each.topic for each in tuple(self.positions)}
         errors = (self._error_of_hidden(name) for name in self._missing_topics() if name in wanted)
@@ -453,7 +453,7 @@ class ConsumerCore:
         return error_for(code, f"topic {topic!r}: {code.message}")
 
     def _warn_of_missing_topics(self) -> None:
-        """A mistyped name would otherwise look like a topic without records."""
+        """Logs a warning for each missing topic, because a mistyped name would otherwise look like an empty topic."""
         for name in self._missing_topics():
             code = self.cluster.cache.topic_errors.get(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             logger.warning("subscribed_topic_missing topic=%s error=%s", name, code.name)

@@ -117,7 +117,7 @@ class Fetcher:
                 topic = self._cluster.cache.topic(topic_partition.topic)
                 made_anew = topic is not None and position.is_of_another(topic.topic_id)
                 if made_anew and position.is_read_out:
-                    self._made_anew(position)
+                    self._on_topic_recreated(position)
                 if position.reset is not None and position.error is None:
                     to_reset[topic_partition] = position.reset
                 if not position.wants_data or room <= 0 or made_anew:
@@ -146,13 +146,13 @@ class Fetcher:
         if (self._positions or self._cluster.topics is None) and self._tick is None:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
 
-    def _made_anew(self, position: PartitionPosition) -> None:
+    def _on_topic_recreated(self, position: PartitionPosition) -> None:
         """The topic was deleted and created again, so the old offset and leader epoch are meaningless.
 
         The new topic is read from its first record, even with `auto_offset_reset="latest"`, because this consumer was
         there before it. Kafka's clients do the same when they notice that a log was truncated (KIP-320).
         """
-        logger.warning("topic_made_anew partition=%s offset=%s", position.topic_partition, position.fetch_offset)
+        logger.warning("topic_recreated partition=%s offset=%s", position.topic_partition, position.fetch_offset)
         if self._config.auto_offset_reset not in _RESETS:
             position.error = OffsetOutOfRangeError(
                 f"the topic of {position.topic_partition} was deleted and created again, so offset "
@@ -261,7 +261,7 @@ class Fetcher:
                 position.out_of_range(reset)
         elif code is ErrorCode.CORRUPT_MESSAGE:
             # Retriable for a producer. Here it lasts until an operator acts, so a silent retry would look like a hang.
-            damage = CorruptRecordError(f"{where}: no replica has a whole copy of the records; see `klamm status`")
+            damage = CorruptRecordError(f"{where}: no replica has an intact copy of the records; see `klamm status`")
             damage.topic_partition = position.topic_partition
             position.error = damage
             position.retry_at_ms = self._clock.monotonic_ms() + self._config.retry_backoff_ms

@@ -191,7 +191,7 @@ class PartitionPosition:
 
     @property
     def is_read_out(self) -> bool:
-        """True if more data should be fetched, and all fetched records have been returned."""
+        """True if all fetched records have been returned, and more data should be fetched."""
         return self.wants_data and not self._chunks and not self.is_held
 
     def reset_to(self, offset: int) -> None:

@@ -60,7 +60,7 @@ _NOT_KLAMM: Final = "if they are Apache Kafka's, use a Kafka client, because thi
 
 
 def _advice(message: str, *, has_tls: bool) -> str:
-    """What to change if client and broker differ in TLS or protocol. gRPC names only what it has noticed."""
+    """Returns what to change if client and broker disagree about TLS or the protocol. gRPC reports only the symptom."""
     if not has_tls:
         is_closed = "Socket closed" in message or "reset by peer" in message
         return f"; if the brokers use TLS, {SET_TLS}; {_NOT_KLAMM}" if is_closed else ""
@@ -147,7 +147,7 @@ class ClusterClient:
         self._update_took_ms = self.clock.monotonic_ms() - began_ms
 
     def _warn_of_shared_addresses(self) -> None:
-        """Otherwise calls for the other brokers would only time out, after minutes."""
+        """Warns if brokers share an address. Calls to all but one of them would only time out, after minutes."""
         addresses = [BrokerAddress(broker.host, broker.port) for broker in self.cache.brokers.values()]
         if len(set(addresses)) < len(addresses) and not self._has_warned_of_addresses:
             self._has_warned_of_addresses = True

@@ -38,7 +38,7 @@ _KEYS: Final = ("advertised.listeners", "listeners")
 _GRPC: Final = "GRPC"
 _ANY_HOST: Final = ("0.0.0.0", "::")
 _NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, SerialError)
-"""Something else listens there, which may send anything."""
+"""The errors to expect if the listener is not a Kafka broker, and so may send anything."""
 
 
 def grpc_servers(kafka_servers: str) -> str | None:
@@ -63,7 +63,7 @@ def grpc_servers(kafka_servers: str) -> str | None:
 
 
 def _speaks_kafka(address: BrokerAddress) -> bool:
-    """Brokers answer ApiVersions before a login."""
+    """True if the address answers ApiVersions, which brokers do even before a login."""
     with suppress(*_NO_BROKER), socket.create_connection(address, _SECONDS_MAX) as connection:
         return bool(kafka_call(connection, ApiVersionsRequest(), ApiVersionsResponse).api_keys)
     return False
@@ -113,7 +113,7 @@ def kafka_call(
     """Sends a request of kio, and reads the response to it.
 
     :raises EOFError: the connection was closed
-    :raises ValueError: the response is larger than `bytes_max`, or none of a broker
+    :raises ValueError: the response is larger than `bytes_max`, or not from a broker
     """
     header = request.__header_schema__(
         request_api_key=request.__api_key__,

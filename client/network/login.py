@@ -23,7 +23,9 @@ _TIMEOUT_SECONDS: Final = 15.0
 _RENEWED_AFTER: Final = 0.8
 """A client logs in again once this fraction of the lifetime is over."""
 _ATTEMPTS: Final = 3
-"""Of a client whose password was right before. If that is set again, logins end once for each of the two mechanisms."""
+"""The login attempts of a client whose password worked before. Setting the same password again ends its logins twice,
+once for each mechanism.
+"""
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/=-]+")
 _STREAMS: Final = frozenset({"ProduceStream", "HoldProducerSession", "TakeJobs"})
 
@@ -42,7 +44,9 @@ class ClientLogin:
 
     @property
     def metadata(self) -> Metadata:
-        """For a call to which nobody can wait. Every client has made others before."""
+        """The metadata for a call that cannot wait for a login. Every client has already logged in for
+        earlier calls.
+        """
         return self._metadata
 
     @property
@@ -65,7 +69,7 @@ class ClientLogin:
         return self._metadata
 
     def make_due(self) -> None:
-        """The next single call logs in again."""
+        """Makes the next unary call log in again."""
         self._renew_at = 0.0
 
     def is_good(self, refused: Metadata | None) -> bool:
@@ -113,7 +117,7 @@ class LoggedInStub:
     def __init__(self, stub: Any, login: ClientLogin) -> None:
         self._stub = stub
         self._login = login
-        self._lock = asyncio.Lock()  # of this broker alone: one that hangs must not keep calls from the others
+        self._lock = asyncio.Lock()  # one per broker, so that a broker that hangs does not block calls to the others
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._stub, name)

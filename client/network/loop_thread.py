@@ -57,7 +57,7 @@ class LoopThread:
                 logger.exception("exit_ignored_in_background_thread")
 
     def ends(self) -> None:
-        """The program is ending. From now on, nobody waits for long, even if the loop is blocked."""
+        """Notes that the program is ending. From now on, waits are short, even if the loop is blocked."""
         self._timeout_s = _AT_EXIT_TIMEOUT_S
 
     def waits_for(self, lock: threading.RLock) -> None:

@@ -1,6 +1,6 @@
 """The client's side of SCRAM (RFC 5802, RFC 7677): proves that the user knows the password, without sending it.
 
-The server proves in turn that it knows the user, so a stranger's server is noticed even without TLS.
+The server proves in turn that it knows the user, so an impostor is noticed even without TLS.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ...proto.errors import SaslAuthenticationFailedError
 
 _DIGESTS: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 _ITERATIONS_MIN: Final = 4096
-"""As in Kafka's clients. With fewer, a stranger's server could soon find out the password from the proof."""
+"""As in Kafka's clients. With fewer, an impostor could quickly recover the password from the proof."""
 _ITERATIONS_MAX: Final = 1_000_000
 """A server must not be able to keep a client busy for ever."""
 _HEADER: Final = "n,,"

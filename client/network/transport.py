@@ -51,7 +51,7 @@ _PRODUCE_STREAM: Final = f"/{DESCRIPTOR.services_by_name['Broker'].full_name}/Pr
 _NOT_CONNECTED: Final = re.compile(
     r"^failed to connect to all addresses; last error: \w+: \S+: (Failed to connect to remote host: )?"
 )
-"""What gRPC says before the reason. The caller names the address."""
+"""The prefix of gRPC's message for a failed connection. It is removed, because the caller names the address."""
 _TOO_MANY_CALLS: Final = "Concurrent RPC limit exceeded"
 _HTTP_1_SERVER: Final = "http1.x server"
 """What gRPC says if the answer begins like one of HTTP/1. A broker's Kafka listener answers gRPC clients that way."""

@@ -1,4 +1,4 @@
-"""What the options of `klamm acls` and of the image's `kafka-acls` stand for. Mistakes raise `AclOptionError`."""
+"""Turns the options of `klamm acls` and of the image's `kafka-acls` into ACLs. Mistakes raise `AclOptionError`."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ def read_dead_letters(
 
 
 def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:
-    """See `Originals`. It changes the consumer's assignment."""
+    """Reads the record that a dead letter stands for, or returns None. It changes the consumer's assignment."""
     if origin.partition not in (consumer.partitions_for_topic(origin.topic) or ()):
         return None
     partition = TopicPartition(origin.topic, origin.partition)
@@ -126,7 +126,7 @@ def job_of(
 ) -> ConsumerRecord:
     """Returns the record whose key, value and headers are to be written again.
 
-    :param partitions: those that the group reads. Whoever can write a letter must not get records into other topics
+    :param partitions: those that the group reads. A forged dead letter must not get records into other topics
     :raises LostJobError: there is none
     """
     origin, record = letter.origin, letter.record

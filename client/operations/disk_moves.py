@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ..admin import Admin
 
 DiskPlan = Mapping[int, Mapping[TopicPartition, str]]
-"""By broker: the log directory that each of these replicas shall be in."""
+"""By broker: the log directory that each of these replicas should be in."""
 
 _LOOK_AGAIN_SECONDS: Final = 0.25
 
@@ -42,7 +42,7 @@ def _why(error: KafkaError, broker_id: int) -> str:
 
 
 def wait_for_disk_moves(admin: Admin, plan: DiskPlan) -> None:
-    """Returns when every replica is in its place. It also waits for brokers that are down, because they go on later.
+    """Returns when every replica is in its place. It also waits for brokers that are down, because they resume later.
 
     :raises KafkaError: a move was cancelled, or has failed
     """

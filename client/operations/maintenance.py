@@ -1,4 +1,4 @@
-"""What to know before a broker is stopped: what it still leads, and whether clients can go on writing without it."""
+"""Checks before a broker is stopped: what it still leads, and whether clients can keep writing without it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def partitions_led_by(admin: Admin, broker_id: int) -> list[PartitionInfo]:
 
 def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
     """Returns why clients could not go on writing if this broker stopped with all its workers, or why records
-    would then have no whole copy on a running broker. Empty if it may stop.
+    would then have no intact copy on a running broker. Empty if it may stop.
 
     :raises BrokerIdNotRegisteredError: there is no such broker
     """
@@ -61,7 +61,7 @@ def _min_insync_replicas(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
 
 
 def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:
-    """The controller with the same number may be in the same process."""
+    """Checks that the controllers keep their majority. The one with the broker's number may share its process."""
     if quorum is None:
         yield "there is no active controller"
         return
@@ -83,9 +83,9 @@ def _too_few_replicas(
 def _last_copies(
     partitions: Iterable[PartitionInfo], nodes: Mapping[int, int], node: int, reported: ProblemList
 ) -> Iterator[str]:
-    """A damaged replica stays in sync, so the size of the ISR does not tell how many whole copies there are."""
+    """A damaged replica stays in sync, so the size of the ISR does not tell how many intact copies there are."""
     if reported.faults_left_out or any(nodes.get(broker) != node for broker in reported.unheard_brokers):
-        yield "it is not known which other replicas are whole; see `klamm status`"
+        yield "it is not known which other replicas are intact; see `klamm status`"
     damaged: dict[tuple[str | None, int | None], set[int | None]] = defaultdict(set)
     for fault in reported.faults:
         is_here = fault.broker_id is not None and nodes.get(fault.broker_id) == node

@@ -85,7 +85,7 @@ def offsets_of_range(
 
 
 def _before_last_records(consumer: Consumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
-    """The offsets after which `count` records follow. Not every offset has a record, so this reads back in steps."""
+    """Returns the offsets of the last `count` records. Not every offset has a record, so this reads back in steps."""
     starts = {name: max(firsts[name], end) for name, end in ends.items()}
     missing, length = dict.fromkeys(ends, count), count
     while parts := {name: start for name, start in starts.items() if missing[name] and start > firsts[name]}:

@@ -1,8 +1,8 @@
 """Plans which brokers should hold which partitions. Pure: it takes the current replicas and returns the new ones.
 
-Only what must move moves, because each move copies a partition. New replicas go to the brokers that hold the fewest,
-and to other racks than the rest of their partition if that is possible. If the sizes of partitions are known, brokers
-also get about equally many bytes.
+It moves as few replicas as possible, because each move copies a partition. New replicas go to the brokers that hold the
+fewest, and to other racks than the rest of their partition if that is possible. If the sizes of partitions are known,
+brokers also get about equally many bytes.
 
 `workers` always has the workers of the cluster, each with the broker that has started it. No partition gets two
 replicas among a broker and its workers (rule 30).

@@ -35,7 +35,7 @@ class ExportCounts:
 
     records: int = 0
     uncommitted_records: int = 0  # left out: their transaction was aborted, or has no marker here
-    damaged_bytes: int = 0  # left out: they are no whole batch
+    damaged_bytes: int = 0  # left out: they are not an intact batch
 
 
 def name_of(entry: SetAsideInfo) -> str:
@@ -56,7 +56,7 @@ def find_set_aside(entries: Sequence[SetAsideInfo], name: str) -> SetAsideInfo:
 def set_aside_records(
     admin: Admin, entry: SetAsideInfo, counts: ExportCounts, *, read_committed: bool = False
 ) -> Iterator[ConsumerRecord]:
-    """Yields the records of an entry in their order, and goes on after damage. `counts` is kept up to date.
+    """Yields the records of an entry in their order, and skips damage. `counts` is kept up to date.
 
     :raises KafkaError: the broker could not be asked
     """
@@ -97,7 +97,7 @@ def set_aside_records(
 
 
 def copy_to_topic(admin: Admin, producer: Producer, entry: SetAsideInfo, topic: str) -> ExportCounts:
-    """Appends the records of an entry to a topic, with their keys, headers and times, but for those of transactions
+    """Appends the records of an entry to a topic, with their keys, headers and times, except those of transactions
     that were not committed. They go to the partition with their own number, or to the only one.
 
     :raises KafkaError: the topic has no such partition, or a record was not written
@@ -146,11 +146,11 @@ def _batches(admin: Admin, entry: SetAsideInfo, counts: ExportCounts) -> Iterato
         def read(position: int, base: int = base) -> bytes:
             return admin.read_set_aside(entry, base, position).data
 
-        yield from _whole_batches(first.data, read, base, counts)
+        yield from _intact_batches(first.data, read, base, counts)
         segment = first.next_segment
 
 
-def _whole_batches(
+def _intact_batches(
     data: bytes, read: Callable[[int], bytes], base_offset: int, counts: ExportCounts
 ) -> Iterator[tuple[RecordBatchHeader, bytes]]:
     """The batches of one segment file that pass their checks. `data` is its beginning; `read` gets more."""
@@ -172,7 +172,7 @@ def _whole_batches(
 
 
 def _read_at_least(read: Callable[[int], bytes], position: int, size_bytes: int) -> bytearray:
-    """Less only at the end of the file."""
+    """Reads at least this many bytes, or fewer at the end of the file."""
     data = bytearray()
     while len(data) < size_bytes and (more := read(position + len(data))):
         data += more

@@ -51,7 +51,7 @@ _ISO_DURATION: Final = re.compile(
 
 
 def parse_duration_ms(text: str) -> int:
-    """Reads "500ms", "46s", "1h30m", "7d" or "7 days". Units have small letters, so that "1M" is no minute.
+    """Reads "500ms", "46s", "1h30m", "7d" or "7 days". Units have small letters, so "1M" is not a minute.
 
     :raises ValueError: it has another form, or is not a whole number of milliseconds
     """

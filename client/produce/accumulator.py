@@ -45,7 +45,7 @@ class Accumulator:
     """Invariant: `used_bytes` is the sum of `size_bytes` of all unfinished batches.
 
     The lock keeps other threads out. It cannot keep out signal handlers and finalizers that interrupt its own thread: a
-    plain lock would make them wait forever, and this one lets them in. Therefore, whoever holds the lock also sets
+    plain lock would make them wait forever, and this one lets them in. Therefore, the holder of the lock also sets
     `limit_bytes` to BUSY, so that no record can be appended: `with accumulator.lock, accumulator.busy`.
     """
 

@@ -1,12 +1,12 @@
 """The produce stream to one broker. Many requests can be in flight; responses are matched to them by id.
 
-If the stream breaks, or a request has no response after `request_timeout_ms`, the whole stream is given up. The outcome
-of all requests on it is then unknown (rule 16). The next request opens a new stream.
+If the stream breaks, or a request has no response after `request_timeout_ms`, the whole stream is abandoned. The
+outcome of all requests on it is then unknown (rule 16). The next request opens a new stream.
 
 A broker ends a stream with the login that it was opened with. So some time before, the client logs in again, waits for
-the responses on the old stream, and goes on with a new one. If the login ends earlier, or the broker is too far behind,
-it says so after its last response. The other requests were not carried out, and are repeated on the new stream. That is
-no retry, so it also happens with `acks=0` or `retries=0`.
+the responses on the old stream, and continues with a new one. If the login ends earlier, or the broker is too far
+behind, it says so after its last response. The other requests were not carried out, and are repeated on the new stream.
+That is no retry, so it also happens with `acks=0` or `retries=0`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ logger = logging.getLogger(__name__)
 
 _LOGIN_MS_MAX: Final = 30_000
 _PATIENCE_S: Final = 5.0
-"""How long logins may fail before the requests that wait to be repeated are given up."""
+"""How long logins may fail before the requests that wait to be repeated are failed."""
 _AGAIN_S: Final = 0.2
 
 
@@ -157,13 +157,13 @@ class ProduceStream:
         self._start(self._write(self._call, messages))
 
     def break_off(self, error: KafkaError) -> None:
-        """Gives up the stream. The outcome of everything on it is unknown."""
+        """Abandons the stream. The outcome of everything on it is unknown."""
         self._end_call()
         requests, self._requests = self._requests, {}
         self._on_broken(self, [entry for sent in requests.values() for entry in sent.batches.values()], error)
 
     def check_timeout(self, now_ms: int, timeout_ms: int) -> None:
-        """Gives up the stream if its oldest request has waited too long. With acks=0: since the last response."""
+        """Abandons the stream if its oldest request has waited too long. With acks=0: since the last response."""
         oldest = self.oldest_sent_at_ms
         if oldest is not None and self._without_acks:
             oldest = max(oldest, self._answered_at_ms)

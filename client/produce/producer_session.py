@@ -1,8 +1,8 @@
-"""Lets the coordinator know that the process of a transactional producer lives.
+"""Tells the coordinator that the process of a transactional producer is alive.
 
 The producer keeps a call to its coordinator open, and sends heartbeats on it. If the process is killed, the coordinator
 notices the broken connection, and aborts the open transaction after some seconds instead of `transaction_timeout_ms`.
-Until then, consumers that read only committed records would stand still. A call that breaks is repeated at once.
+Until then, consumers that read only committed records would be blocked. A call that breaks is repeated at once.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 HEARTBEAT_S: Final = 3.0
 """Brokers treat a connection without heartbeats for 10 s as one of a paused process."""
 _LASTED_S: Final = 1.0
-"""A call that has lasted so long was no failure. Each one ends with its login, at the latest."""
+"""A call that lasted this long does not count as a failure, because every call ends when its login expires."""
 _OLDER_BROKER_S: Final = 30.0
 """A broker without this call may be upgraded soon."""
 
@@ -63,7 +63,7 @@ class ProducerSession:
                 )
                 error = ErrorCode.of(response.error_code)
                 if not error.retriable and asked == self._heartbeat():
-                    return  # the producer was fenced, and hears of it with its next request
+                    return  # the producer was fenced, and learns this from its next request
                 self._coordinator.note(error)  # or its epoch was raised while the call was on its way
             except UnsupportedVersionError:
                 wait_ms = _OLDER_BROKER_S * 1000

@@ -60,7 +60,7 @@ _ENDED: Final = (
     InvalidProducerIdMappingError,
     TransactionAbortableError,
 )
-"""Answers to records and offsets, which do not tell a time-out from another producer. The answer to an abort does."""
+"""Errors for records and offsets that can mean a timeout or another producer. The response to an abort tells which."""
 
 
 class State(Enum):
@@ -127,7 +127,7 @@ class TransactionManager:
         return IllegalStateError(_NOT_OPEN)
 
     def refusal_behind(self, failure: BaseException) -> KafkaError | None:
-        """Why the open transaction cannot be committed, if that is all that `failure` says. Otherwise None."""
+        """Returns why the open transaction cannot be committed, if `failure` is only a consequence of that, or None."""
         return self._abortable_error() if self._error is not None and isinstance(failure, _ENDED) else None
 
     @property

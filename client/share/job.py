@@ -41,7 +41,7 @@ class Job:
         self._outcome: pb.Outcome.ValueType | None = None
         self._around: AbstractContextManager[object] | None = None
         self.record = _record(delivery.job.record)
-        """The whole record, with its topic, partition, offset and timestamp."""
+        """The full record, with its topic, partition, offset and timestamp."""
 
     @property
     def key(self) -> Any:
@@ -168,7 +168,7 @@ class Receipt:
 
     def _check(self) -> None:
         if self._delivery.error is not None:
-            raise self._delivery.error.with_traceback(None)  # the jobs of a stream share one
+            raise self._delivery.error.with_traceback(None)  # the jobs of one stream share the same error object
 
 
 def setter_of(event: asyncio.Event) -> Callable[[], None]:

@@ -103,5 +103,5 @@ class JobStream:
 
 
 def _next_login_s(channels: Channels) -> float:
-    """Sooner than other clients log in again, because a login that is late costs all locks."""
+    """Returns when to renew the login. That is earlier than for other clients, because a late login loses all locks."""
     return (asyncio.get_running_loop().time() + channels.renew_at_s) / 2

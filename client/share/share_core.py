@@ -1,8 +1,8 @@
 """Decides how many jobs a share consumer takes, who gets them, and when it talks to the broker. Pure.
 
-A job that waits here is a job that another worker could do. So the consumer asks for jobs only for callers that wait,
-plus as many as it has just finished within `PACE_WINDOW_MS`, and returns those that nobody begins. While it has
-prefetched jobs, outcomes are sent together with the next request for jobs: a message costs more than a short job.
+A job that waits in this consumer could have been done by another worker. So the consumer asks for jobs only for callers
+that wait, plus as many as it has just finished within `PACE_WINDOW_MS`, and returns those that nobody begins. While it
+has prefetched jobs, outcomes are sent together with the next request for jobs: a message costs more than a short job.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ LINGER_MS: Final = 80
 UNCLAIMED_MS: Final = 150
 """A job that no caller waits for is returned after this time."""
 CLAIMED_MS: Final = 1000
-"""The same for a job whose caller does not come for it, for example because its event loop is blocked."""
+"""A job that its caller does not collect is returned after this time, as when its event loop is blocked."""
 
 
 @dataclass(slots=True, eq=False)

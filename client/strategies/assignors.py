@@ -1,9 +1,9 @@
 """The assignors with which a group leader assigns partitions to members. They have Kafka's names and results. Pure.
 
 "range" and "roundrobin" only look at the subscriptions. "sticky" and "cooperative-sticky" also keep partitions with
-their members (`sticky_assignor.py`). The first three are eager: all members give up all partitions before a new
+their members (`sticky_assignor.py`). The first three are eager: all members revoke all partitions before a new
 assignment. "cooperative-sticky" is cooperative (KIP-429): members continue to read the partitions that they keep, and a
-partition that moves is given up in one generation and assigned in the next. It also supports the eager way, so that a
+partition that moves is revoked in one generation and assigned in the next. It also supports the eager way, so that a
 group can change from one to the other while it is running.
 """
 

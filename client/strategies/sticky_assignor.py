@@ -43,7 +43,7 @@ class _Owned:
 
     by_member: dict[str, list[TopicPartition]]
     owners: dict[TopicPartition, str]
-    # Claimed twice in one generation: they have no owner, and are not free before they are given up.
+    # Claimed twice in one generation: they have no owner, and are not free before they are revoked.
     contested: set[TopicPartition]
 
 
@@ -99,8 +99,8 @@ class StickyPartitionAssignor(Assignor):
 
 
 class CooperativeStickyAssignor(StickyPartitionAssignor):
-    """Like "sticky", but for cooperative rebalancing: a partition that moves is not assigned until its owner has given
-    it up.
+    """Like "sticky", but for cooperative rebalancing: a partition that moves is not assigned until its owner has
+    revoked it.
     """
 
     name = "cooperative-sticky"

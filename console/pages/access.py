@@ -47,7 +47,7 @@ async def page(request: Request) -> Response:
 
 
 async def _quota_rows(admin: AsyncAdmin) -> list[tuple[str, str, str]] | None:
-    """None if the visitor may not see them: that takes another right than the rest of the page."""
+    """Returns the quotas, or None if the visitor may not see them. They need a different right than the ACLs."""
     try:
         return quota_rows(matching_quotas(await admin.describe_client_quotas(), {}))
     except KafkaError as error:
@@ -105,7 +105,7 @@ async def _set_password(request: Request, form: FormData) -> str:
     user, password = text_of(form, "user"), str(form["password"])  # spaces at its ends are part of it
     visit = visit_of(request)
     await visit.admin().set_password(user, password)
-    return f"{user} can log in with the new password.{' Log out, and do so.' if user == visit.user else ''}"
+    return f"{user} can log in with the new password.{' Log out, and log in with it.' if user == visit.user else ''}"
 
 
 async def _delete_user(request: Request, form: FormData) -> str:

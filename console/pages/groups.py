@@ -102,14 +102,14 @@ async def group_page(request: Request) -> Response:
 
 
 async def _reset(request: Request, form: FormData) -> str:
-    """Takes exactly the offsets that the page has shown before."""
+    """Commits exactly the offsets that the page showed in its preview."""
     offsets = {}
     for line in text_of(form, "changes").splitlines():
         topic, partition, offset = line.rsplit(":", 2)
         offsets[TopicPartition(topic, int(partition))] = int(offset)
     group_id = request.path_params["group"]
     await visit_of(request).admin().alter_consumer_group_offsets(group_id, offsets)
-    return f"The group {group_id} goes on from the new offsets in {len(offsets)} partitions."
+    return f"The group {group_id} continues from the new offsets in {len(offsets)} partitions."
 
 
 async def _delete(request: Request, form: FormData) -> str:

@@ -1,4 +1,4 @@
-"""The words that the live page uses, each in a few sentences."""
+"""The page "Learn", which explains each term of the live page in a few sentences."""
 
 from __future__ import annotations
 

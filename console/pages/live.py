@@ -1,4 +1,4 @@
-"""The cluster as it lives: who leads, who follows, and what happened; with buttons to break a local one."""
+"""The live page: leaders, followers and recent events, with buttons to break a local cluster."""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ def time_text(timestamp_ms: int) -> str:
 
 
 async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
-    """For a response that is streamed: once it has begun, it cannot become a page with an error."""
+    """Validates the query up front, because a streamed response cannot turn into an error page once it has begun."""
     (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
     try:
         query = _query(topic.name, given, limit_max)
@@ -114,7 +114,7 @@ async def live(request: Request) -> Response:
 
     async def lines() -> AsyncIterator[str]:
         yield ": connected\n\n"
-        with suppress(KafkaError):  # the browser connects again, and hears of it then
+        with suppress(KafkaError):  # the browser reconnects, and gets the error then
             async for record in tail(desk.settings, query, desk.contents):
                 event = {"time": time_text(record.timestamp), **asdict(record)}
                 yield f"data: {json.dumps(event)}\n\n"
@@ -136,7 +136,7 @@ async def export(request: Request) -> Response:
             yield str(error)
             return
         if not scanned.is_complete or scanned.leaves_out_older:
-            yield "a file has only so many records; export the others from an offset or a time, or use klamm consume"
+            yield "the file is at its record limit; export the rest from an offset or a time, or use klamm consume"
         elif query.without and query.partition in (None, *query.without):
             yield f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}"
 
@@ -168,7 +168,7 @@ async def _csv(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[bytes
 
 
 def _harmless(cell: str) -> str:
-    """Spreadsheets would run a cell that begins like a formula."""
+    """Escapes a cell that begins like a formula, because a spreadsheet would run it."""
     return (
         f"'{cell}"
         if cell[:1] in ("=", "+", "@", "\t", "\r") or (cell[:1] == "-" and not cell[1:].isdecimal())

@@ -41,7 +41,7 @@ class _Draft:
 
 
 def _subject_in(form: FormData) -> str:
-    """Not stripped: with a space at its end, it is another subject."""
+    """Returns the subject of a form. It is not stripped, because a trailing space makes it a different subject."""
     text_of(form, "subject")
     return str(form["subject"])
 
@@ -55,7 +55,7 @@ def _reference(line: str) -> Reference:
 
 
 async def try_version(request: Request) -> Response:
-    """Changes nothing. The form comes again with what was typed, so that it can be corrected or registered."""
+    """Checks a schema without registering it, and shows the form again so that it can be corrected or registered."""
     async with request.form(max_files=0, max_fields=10) as form:
         check_form(visit_of(request), form)
         typed = {name: str(form.get(name, "")) for name in ("subject", "type", "schema", "references")}
@@ -112,7 +112,9 @@ async def _delete(request: Request, form: FormData) -> str:
         version = number_of(form, "version")
         path, what = path + path_of("versions", version), f"Version {version} of {name}"
     await registry_of(request).request("DELETE", path, permanent=is_permanent)
-    return f"{what} was deleted{' for good.' if is_permanent else '. Records that were written with it stay readable.'}"
+    return (
+        f"{what} was deleted{' permanently.' if is_permanent else '. Records that were written with it stay readable.'}"
+    )
 
 
 async def _set_level(request: Request, form: FormData) -> str:

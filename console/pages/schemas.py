@@ -132,7 +132,7 @@ async def subject_page(request: Request) -> Response:
 
 
 async def by_id(request: Request) -> Response:
-    """Leads from a record to the version that has its schema."""
+    """Redirects from a record's schema id to the version that has this schema."""
     text = request.path_params["id"]
     if not (_NUMBER.fullmatch(text) or _GUID.fullmatch(text)):
         raise HTTPException(400, "A schema has a number or a GUID.")

@@ -61,7 +61,7 @@ async def counts(request: Request) -> Response:
 
 
 def _reported(request: Request) -> ProblemList:
-    """What the nodes reported when the cluster was last looked at. A page does not wait for controllers."""
+    """Returns what the nodes reported at the last poll, so that the page does not wait for controllers."""
     view = visit_of(request).desk.watcher.view
     return ProblemList() if view is None else view.reported
 

@@ -1,4 +1,4 @@
-"""Turns records into what people may see of them, and typed text into records. Nothing else reads their bytes."""
+"""Turns records into the text that visitors may see, and typed text into records. No other module reads their bytes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from .masks import HIDDEN, TopicMask, hide, mask_of, mask_of_record
 from .settings import ConsoleSettings
 
 _BEGINNING_BYTES: Final = 64 * 1024
-"""What is shown of a large key or value. All of it would take the memory and the time of every visitor."""
+"""How much of a large key or value is shown. Showing all of it would slow down every visitor."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class ShownRecord:
 
     @property
     def searched(self) -> str:
-        """All that a text is looked for in, in lower case."""
+        """The text that a search looks through, in lower case."""
         parts = [each.text for each in (self.key, self.value) if each is not None]
         parts += [f"{name}={text}" for name, text in self.headers]
         return "\n".join(parts).lower()
@@ -159,7 +159,7 @@ class Contents:
     async def _decode(
         self, topic: str, records: Sequence[ConsumerRecord], part: Part, file: FileSchema | None
     ) -> list[Content | None]:
-        """By the schema of the topic, or by those that the records name."""
+        """Decodes with the topic's schema, or with the schemas that the records name."""
         prepared = [await self._prepare(topic, record, part, file) for record in records]
         jobs = [job for _, job in prepared if job is not None]
         try:

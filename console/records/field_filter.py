@@ -24,7 +24,7 @@ _ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": o
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """Without a sign, the field must only be there. Names and texts are in lower case."""
+    """One condition of a filter. Without an operator, the field only has to exist. Names and texts are lower case."""
 
     path: str
     sign: str = ""
@@ -63,7 +63,7 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
         if found is None:
             raise ValueError(
                 f"The filter cannot be read from {text[position:]!r} on. Write it like this: total > 100 and "
-                'customer.city = "New York". The signs are = != < <= > >= and ~ (contains).'
+                'customer.city = "New York". The operators are = != < <= > >= and ~ (contains).'
             )
         conditions.append(_condition(found["path"], found["sign"] or "", found["value"] or ""))
         position = found.end()
@@ -82,7 +82,7 @@ def _condition(path: str, sign: str, value: str) -> Condition:
 
 
 def _values(data: Any, path: str) -> Iterator[Any]:
-    """All that is at a path, through lists. The name of a field may have dots itself."""
+    """Returns all values at a path, looking into lists. A field name may itself contain dots."""
     waiting: list[tuple[Any, str]] = [(data, f"{path}.")]
     while waiting:
         value, rest = waiting.pop()

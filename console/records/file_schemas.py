@@ -23,7 +23,7 @@ class FileSchema(NamedTuple):
     schema: Schema
     message: str = ""
     indexes: bytes = b""
-    """Codecs of Protobuf expect these before the data, and such records lack them."""
+    """The message indexes that Protobuf codecs expect before the data. Records without a schema id lack them."""
 
 
 def load_schema(path: Path, message: str) -> FileSchema:

@@ -54,8 +54,8 @@ def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
 
 
 def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], masks: tuple[Mask, ...]) -> TopicMask:
-    """A dead letter is a copy, so the rules of the topic that it comes from hold for it, too. They do not hide where it
-    comes from, but its reason, which may quote the record.
+    """Returns the mask of a record. A dead letter is a copy, so the rules of its source topic also apply. They leave
+    its origin visible, but hide its reason, which may quote the record.
     """
     sources = [(text or b"").decode(errors="replace") for name, text in headers if name == dead_letter_headers.TOPIC]
     own = mask_of(topic, masks)
@@ -70,7 +70,7 @@ def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], mask
 def hide(content: Any, fields: frozenset[str]) -> Any:
     """Returns JSON content without the values of these fields.
 
-    What is in no field, such as a text or the plain values of a list, is hidden: it could be anything.
+    Anything outside a field, such as a text or the plain values of a list, is hidden: it could be anything.
     """
     return HIDDEN if ALL in fields else _hide(content, fields, "", 0)
 

@@ -72,7 +72,7 @@ class ConsoleSettings:
 
 
 class _Table:
-    """A table of the file that may have only certain settings: a mask that is misspelled would hide nothing."""
+    """A table of the file. Unknown settings are refused, because a misspelled mask would hide nothing."""
 
     def __init__(self, name: str, content: Any, known: set[str]) -> None:
         if not isinstance(content, dict):

@@ -51,7 +51,7 @@ _PROCESSES: Final = {
 _IS_BACK: Final = (
     "good",
     "reaches the other nodes again",
-    "It hears of the new leaders and their higher epochs, and follows them. Records that it took in the meantime, and "
+    "It learns of the new leaders and their higher epochs, and follows them. Records that it took in the meantime, and "
     "could not acknowledge, are removed from its log.",
     12,
 )
@@ -206,7 +206,7 @@ def _new_leader(how: str, was: object, leader: object, partitions: list[Partitio
         return Event(
             "bad",
             f"{names}: no leader",
-            f"Broker {was} is gone, and no running replica surely has every acknowledged record. Clients wait: a "
+            f"Broker {was} is gone, and no running replica is sure to have every acknowledged record. Clients wait: a "
             "leader that lacks records would lose them.",
             "leader",
             3,
@@ -258,7 +258,7 @@ def _left_isr(brokers: object, partitions: list[PartitionView]) -> Event:
         "bad",
         f"{_names(partitions)}: {who} left the ISR",
         f"The leader acknowledges a record when all in-sync replicas (ISR) have it, and now no longer waits for {who}. "
-        "Writes with acks=all go on only if enough replicas are left (min.insync.replicas).",
+        "Writes with acks=all succeed only if enough replicas are left (min.insync.replicas).",
         "isr",
         9,
     )

@@ -1,4 +1,4 @@
-"""Tells of damage, repair and waiting, from what the nodes have reported in two views of a cluster. Pure.
+"""Turns the reports of nodes in two views of a cluster into events about damage, repair and waiting. Pure.
 
 Each event has the node's own message, which says what to do, after some sentences that explain the matter to a learner.
 """
@@ -30,14 +30,14 @@ _STORIES: Final = {
         "{who} has found damaged records",
         "A disk has changed or lost bytes. The broker never serves them, and goes on serving the rest of its log.",
         "damage",
-        "the copy of {who} is whole again",
+        "the copy of {who} is intact again",
     ),
     "unrepairable": _Story(
         "bad",
-        "{who} finds no whole copy of its damaged records",
-        "Consumers wait at this place, because skipping records in silence would be worse.",
+        "{who} finds no intact copy of its damaged records",
+        "Consumers wait at this place, because silently skipping records would be worse.",
         "damage",
-        "the copy of {who} is whole again",
+        "the copy of {who} is intact again",
     ),
     "repaired": _Story(
         "good",
@@ -46,7 +46,7 @@ _STORIES: Final = {
         "damage",
     ),
     "file_damaged": _Story(
-        "bad", "{who} has a damaged file", "Its checksum does not fit.", "damage", "the file of {who} is whole again"
+        "bad", "{who} has a damaged file", "Its checksum does not match.", "damage", "the file of {who} is intact again"
     ),
     "log_failed": _Story(
         "bad",
@@ -79,7 +79,7 @@ _STORIES: Final = {
         "{who} lacks acknowledged records",
         "Its log is shorter than it was. It waits for a leader that has the rest.",
         "damage",
-        "{who} waits for missing records no longer",
+        "{who} no longer waits for missing records",
     ),
     "records_lost": _Story(
         "bad",
@@ -104,14 +104,14 @@ _STORIES: Final = {
     "election_waits": _Story(
         "bad",
         "the election of a leader waits",
-        "No running replica is known to be whole, and a leader that lacks records would lose them.",
+        "No running replica is known to be complete, and a leader that lacks records would lose them.",
         "waiting",
-        "the election waits no longer",
+        "the election no longer waits",
     ),
     "best_log_elected": _Story(
         "good",
         "the best log leads",
-        "No replica was known to be whole, so the active controller compared their logs.",
+        "No replica was known to be complete, so the active controller compared their logs.",
         "waiting",
     ),
     "leader_unreachable": _Story(
@@ -124,7 +124,7 @@ _STORIES: Final = {
     "set_aside": _Story(
         "info",
         "{who} has set records aside",
-        "It had to give them up in order to follow its leader. They are kept in a folder of their own.",
+        "It had to remove them in order to follow its leader. They are kept in a folder of their own.",
         "waiting",
     ),
     "set_aside_dropped": _Story(
@@ -133,7 +133,7 @@ _STORIES: Final = {
     "records_given_up": _Story(
         "bad",
         "{who} skips damaged records from now on",
-        "No replica had a whole copy, and a person has decided to go on without them.",
+        "No replica had an intact copy, and a person has decided to go on without them.",
         "damage",
     ),
     "records_kept": _Story(
@@ -164,9 +164,9 @@ _STORIES: Final = {
     "dead_letters_wait": _Story(
         "info",
         "{who} cannot write dead letters",
-        "A share group has given records up. They are kept until its dead-letter topic takes them.",
+        "A share group has dead-lettered records. They are kept until its dead-letter topic takes them.",
         "waiting",
-        "{who} has no dead letters that wait",
+        "{who} has no pending dead letters",
     ),
     "access_closed": _Story(
         "info",
@@ -174,8 +174,8 @@ _STORIES: Final = {
         "The metadata was recovered, and may lack rules that kept somebody out.",
         "controllers",
     ),
-    "open_to_clients": _Story("info", "{who} asks its clients for no login", "", "words"),
-    "open_to_nodes": _Story("info", "{who} would take a stranger for a node", "", "words"),
+    "open_to_clients": _Story("info", "{who} does not authenticate its clients", "", "words"),
+    "open_to_nodes": _Story("info", "{who} does not authenticate other nodes", "", "words"),
     "clock_off": _Story(
         "bad",
         "the clock of {who} is wrong",
@@ -195,7 +195,7 @@ _OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
 
 
 def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
-    """What has begun, what was repaired, and what has ended. Many partitions with the same story are one event."""
+    """Returns the problems that began, were repaired or ended. Partitions with the same problem share one event."""
     before = {_identity(each) for each in (*old.faults, *old.notices)}
     begun = [each for each in (*new.faults, *new.notices) if _identity(each) not in before]
     known = set(old.events)
@@ -214,7 +214,7 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
 
 
 def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int | None], bool]) -> ProblemList:
-    """Keeps what nodes reported that cannot be heard now, so that their silence is not told as good news.
+    """Keeps the last reports of nodes that are unreachable now, so that their silence is not shown as a recovery.
 
     :param is_silent: takes the id of a broker, or None for the controllers
     """

@@ -54,7 +54,7 @@ class PartitionView:
     stale_leaders: tuple[int, ...] = ()
     """Brokers that still act as its leader, because they do not know of the new one yet."""
     unclean_leader_epoch: int | None = None
-    """That of the newest unclean election, or -1. None if the cluster does not tell."""
+    """The epoch of the newest unclean election, or -1. None if the cluster does not report it."""
     faults: Mapping[int, str] = field(default_factory=dict)
     """What is wrong with a replica in a few words, by broker."""
 
@@ -81,7 +81,7 @@ class ClusterView:
     reported: ProblemList = field(default_factory=ProblemList)
     is_test_cluster: bool = False
     full_brokers: tuple[int, ...] = ()
-    """Those whose disks are full."""
+    """The brokers whose disks are full."""
 
     def to_json(self) -> dict[str, Any]:
         plain = asdict(replace(self, reported=ProblemList()))

@@ -33,7 +33,7 @@ RESPONSE_S_MAX: Final = 8.0
 _ATTEMPT_S_MAX: Final = 2.0
 """If a broker does not answer within this time, another one is asked."""
 PARTITIONS_MAX: Final = 300
-"""More would make the page slow and hard to read."""
+"""The most partitions that are shown. More would make the page slow and hard to read."""
 MOMENTS_MAX: Final = 300
 _OFFSETS_MS_MAX: Final = 1_000
 
@@ -60,7 +60,7 @@ class Replicas:
 
 
 class LocalNodes:
-    """What only the machine of a local cluster knows. This one knows nothing."""
+    """Facts that only the machine of a local cluster knows. This base class stands for a remote cluster."""
 
     def processes(self) -> Mapping[str, str]:
         """ "running", "paused", "down" or `CUT_OFF`, by the nodes' names."""
@@ -71,7 +71,7 @@ class LocalNodes:
         return ()
 
     async def replicas(self) -> Mapping[int, Replicas]:
-        """By broker."""
+        """Returns what each broker reports about its replicas."""
         return {}
 
 
@@ -150,7 +150,7 @@ class Watcher:
         shown = most_urgent(self._partitions, PARTITIONS_MAX, faults.keys())
         left_out = len(self._partitions) - len(shown)
         high_watermarks = await self._high_watermarks(shown)
-        # A broker says it of all its partitions. If they are many, that would keep it from its work.
+        # A broker reports on all its partitions at once. With many partitions, that would slow it down.
         replicas = {} if left_out else await self._nodes.replicas()
         processes = self._nodes.processes()  # again, or a node could be fenced before it is seen to be down
         leads = Counter(partition.leader for partition in self._partitions)

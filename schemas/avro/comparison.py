@@ -14,12 +14,12 @@ from .resolution import PROMOTIONS, branches_for, can_read, names_match, sources
 
 
 def differences(new: Type, old: Type, direction: Direction) -> list[Difference]:
-    """There is an incompatible one exactly if Java's check fails."""
+    """Returns the differences between two versions. One of them is incompatible exactly if Java's check fails."""
     reader, writer = (new, old) if direction is Direction.BACKWARD else (old, new)
     walk = _Walk(reader, is_reader_new=direction is Direction.BACKWARD)
     found = list(dict.fromkeys(walk.types(reader, writer, new.root_path)))
     if can_read(reader, writer):
-        # Java's check is content with any branch of a union that fits, even if no reader would pick that one.
+        # Java's check accepts any branch of a union that fits, even if no reader would pick that one.
         found = [replace(each, is_incompatible=False) for each in found]
     if walk.generated_defaults and text_of(new, has_defaults=False) == text_of(old, has_defaults=False):
         problem = "differs only in a default that looks generated, so each start of the program may add a version"

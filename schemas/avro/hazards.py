@@ -50,7 +50,7 @@ def default_hazards(field: Field, writer: Type) -> Iterator[tuple[str, str]]:
             problem = f"is written as {renamed.name}, and only a reader's aliases count, so it is read as its default"
             yield problem, "Keep the name."
     if not is_default_of(field.default, field.type):
-        problem = f"has a default that is no value of {field.type}, so a record without the field cannot be read"
+        problem = f"has a default that is not a value of {field.type}, so a record without the field cannot be read"
         yield problem, "Correct the default in the version that reads."
     elif not is_default_of(field.default, field.type, Strictness.EVERY_READER):
         problem = "has a default that does not fit the first branch of its union, which some readers require"

@@ -27,7 +27,7 @@ class Field:
 
 @dataclass(eq=False, slots=True)
 class Type:
-    """Two uses of a name are the same object."""
+    """An Avro type. All uses of a name refer to the same object."""
 
     kind: str  # one of PRIMITIVES or NAMED, or "array", "map", "union"
     full_name: str = ""

@@ -137,7 +137,7 @@ class _Parser:
         field.properties = {key: value for key, value in node.items() if key not in _FIELD_KEYS}
         field.order = str(node.get("order", "ascending")).lower()
         if field.order not in _ORDERS:
-            raise _error(path, f"has an order that is none of {', '.join(_ORDERS)}")
+            raise _error(path, f"has an order that is not one of {', '.join(_ORDERS)}")
         field.default = node.get("default", NO_DEFAULT)
         if field.type.kind in ("float", "double") and isinstance(field.default, str):
             field.default = _number_in(field.default)
@@ -155,7 +155,7 @@ class _Parser:
         enum.properties.pop("default", None)
         enum.default_symbol = _text(node, "default")
         if enum.default_symbol not in (None, *enum.symbols):
-            raise _error(path, f"has the default {enum.default_symbol!r}, which is none of its symbols")
+            raise _error(path, f"has the default {enum.default_symbol!r}, which is not one of its symbols")
 
     def _check_names(self, names: list[str], path: str) -> None:
         for name in names if self.validate else ():
@@ -184,7 +184,7 @@ def _outline(schema: Type, *, is_use: bool = False) -> object:
 
 
 def _number_in(text: str) -> float | str:
-    """JSON has no other way to say NaN. A text that is no number stays, for the check of defaults."""
+    """JSON has no other way to say NaN. A text that is not a number is kept, for the check of defaults."""
     try:
         is_javas = text.lstrip("+-") in ("NaN", "Infinity") or not set(text.lower()) & set("n_")
         return float(text) if is_javas else text

@@ -140,7 +140,7 @@ def _encoded_fields(value: dict[str, Any], record: Type, path: str, is_default: 
         elif is_default_of(field.default, field.type):
             yield _encoded(field.default, field.type, f"{path}.{name}", is_default=True)
         else:
-            raise InvalidRecordError(f"{path}.{name} is missing, and its default is no value of {field.type}")
+            raise InvalidRecordError(f"{path}.{name} is missing, and its default is not a value of {field.type}")
 
 
 def _encoded_scalar(value: Any, schema: Type, path: str, is_default: bool) -> bytes:

@@ -58,7 +58,7 @@ def expectation(schema: Type) -> str:
 
 
 def shown(raw: Any, schema: Type) -> Any:
-    """The JSON for what was read. :raises ValueError: it is no value of the logical type"""
+    """The JSON for what was read. :raises ValueError: it is not a value of the logical type"""
     name = notation(schema)
     if isinstance(raw, float):
         return _shown_float(raw, schema.kind)

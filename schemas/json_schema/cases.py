@@ -22,7 +22,7 @@ _DEPTH: Final = 3  # how far it looks for a required property that can have no v
 
 
 class Case(NamedTuple):
-    """The values of one type that fit all of these nodes. Here, "number" means those that are no integers."""
+    """The values of one type that fit all of these nodes. Here, "number" means those that are not integers."""
 
     nodes: tuple[Node, ...]
     type: str
@@ -89,7 +89,7 @@ class Cases:
         self._budget = budget
 
     def of(self, nodes: Sequence[Node], types: Sequence[str] = _TYPES, depth: int = _DEPTH) -> Iterator[Case]:
-        """The cases for the values that fit all nodes. Those that surely have no value are left out."""
+        """The cases for the values that fit all nodes. Those that certainly have no value are left out."""
         for flat in self._choices((), tuple(nodes), types):
             for name in types:
                 if all(has_type(node, name) for node in flat):
@@ -98,7 +98,7 @@ class Cases:
                         yield case
 
     def are_none(self, nodes: Sequence[Node], types: Sequence[str] = _TYPES, depth: int = _DEPTH) -> bool:
-        """True if surely no value fits all nodes."""
+        """True if it is certain that no value fits all nodes."""
         return next(self.of(nodes, types, depth), None) is None
 
     def allows(self, node: Node, value: Any) -> bool | None:
@@ -158,7 +158,7 @@ def _type_of(value: Any) -> str:
 
 
 def _spellings(value: Any) -> list[Any]:
-    """An enum with 1 also allows 1.0, which is no integer in draft 4."""
+    """An enum with 1 also allows 1.0, which is not an integer in draft 4."""
     spellings = (_with_numbers(value, int), _with_numbers(value, float))
     return list({repr(each): each for each in (value, *spellings)}.values())
 

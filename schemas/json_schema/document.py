@@ -46,7 +46,7 @@ _QUOTED_LENGTH_MAX: Final = 200
 
 
 class Document:
-    """A schema and those that it refers to. :raises InvalidSchemaError: one of them is no JSON Schema"""
+    """A schema and those that it refers to. :raises InvalidSchemaError: one of them is not a JSON Schema"""
 
     def __init__(self, schema: Schema) -> None:
         self.contents = _parse(schema.text, "the schema")
@@ -82,7 +82,7 @@ class Document:
 
 
 def parse_json(text: str | bytes) -> Any:
-    """Unlike `json.loads`, it refuses NaN and infinite numbers. :raises ValueError: it is no JSON"""
+    """Unlike `json.loads`, it refuses NaN and infinite numbers. :raises ValueError: it is not JSON"""
     return json.loads(text, parse_constant=_refuse_number, parse_float=_finite)
 
 

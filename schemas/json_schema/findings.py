@@ -98,13 +98,13 @@ class Search:
 
 
 class Versions:
-    """Words the findings, for one direction."""
+    """Puts the findings into words, for one direction."""
 
     def __init__(self, is_backward: bool, *, is_pydantic: bool) -> None:
         self._is_backward, self._is_pydantic = is_backward, is_pydantic
         names = ("the new version", "the old version")
         self.reader, self.writer = names if is_backward else reversed(names)
-        self._undo = "Go on allowing what the old version allows" if is_backward else "Keep the old version's limit"
+        self._undo = "Keep allowing what the old version allows" if is_backward else "Keep the old version's limit"
 
     def not_allowed(self, what: str) -> Finding:
         """`what` is a type or a value."""

@@ -19,7 +19,7 @@ from .document import Document, Draft, check_against_draft, declared_draft
 from .patterns import check_pattern
 
 NO_FRACTION: Final = "integer of draft 4"
-"""A keyword of our own: in draft 4, 1.0 is no integer."""
+"""A keyword of our own: in draft 4, 1.0 is not an integer."""
 DYNAMIC: Final = "dynamic reference"
 """A keyword of our own, beside a `$dynamicRef` or `$recursiveRef` that was followed like a `$ref`."""
 COMBINATIONS: Final = ("allOf", "anyOf", "oneOf")
@@ -112,7 +112,7 @@ class _Loader:
             self._by_name = dict.fromkeys(filter(None, resources), registry.resolver())
             return registry.resolver(base)
         except ValueError as error:
-            raise InvalidSchemaError(f"an $id or the name of a reference is no URI: {error}") from None
+            raise InvalidSchemaError(f"an $id or the name of a reference is not a URI: {error}") from None
 
     def _resource(self, contents: Any, draft: Draft) -> Any:
         draft, left = declared_draft(contents) or draft, [contents]
@@ -161,7 +161,7 @@ class _Loader:
             try:
                 resolver = resolver.in_subresource(resource)
             except ValueError as error:
-                raise InvalidSchemaError(f"an $id is no URI: {error}") from None
+                raise InvalidSchemaError(f"an $id is not a URI: {error}") from None
         return self._node(contents, resolver)
 
     def _fill(self, node: Node, keywords: dict[str, Any], resolver: Any) -> None:

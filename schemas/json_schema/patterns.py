@@ -23,7 +23,7 @@ def check_pattern(pattern: str) -> None:
         with warnings.catch_warnings(action="ignore"):
             re.compile(re.sub(r"\\[pPk]", "p", pattern).replace("(?<", "(?:<"))  # Python lacks these of JavaScript
     except (re.error, OverflowError, RecursionError) as error:
-        raise InvalidSchemaError(f"the pattern {pattern[:200]!r} is no regular expression: {error}") from None
+        raise InvalidSchemaError(f"the pattern {pattern[:200]!r} is not a valid regular expression: {error}") from None
 
 
 def matches(pattern: str, text: str) -> bool | None:

@@ -35,7 +35,7 @@ class JsonCodec:
         self._validation = Validation(self._budget)
 
     def decode(self, data: bytes) -> Any:
-        """:raises InvalidRecordError: the data is no JSON, or does not fit"""
+        """:raises InvalidRecordError: the data is not JSON, or does not fit"""
         try:
             value = parse_json(data.decode())
         except json.JSONDecodeError as error:

@@ -103,7 +103,7 @@ class Validation:
                 yield from self._applied(each, value)
 
     def _multiple_of(self, validator: Any, factor: float, value: Any, node: Node) -> Errors:
-        """In decimal: the library divides floats, and finds that 19.99 is no multiple of 0.01."""
+        """In decimal: the library divides floats, and finds that 19.99 is not a multiple of 0.01."""
         if type(value) in (int, float):
             if isinstance(factor, float):
                 self._doubt()

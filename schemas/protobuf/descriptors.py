@@ -1,4 +1,4 @@
-"""Small questions about descriptors, with the same answers in all versions of the protobuf library."""
+"""Helpers that inspect descriptors, and behave the same in all versions of the protobuf library."""
 
 from __future__ import annotations
 

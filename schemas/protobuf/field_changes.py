@@ -31,7 +31,7 @@ _ENCODINGS: Final[list[dict[int, set[int]]]] = [
 
 @dataclass(frozen=True)
 class Roles:
-    """Rules speak of the writer and the reader. Users think of the old version and the new one."""
+    """Translates writer and reader, which the rules use, into the old and the new version, which users think in."""
 
     direction: Direction
 

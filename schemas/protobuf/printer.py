@@ -196,7 +196,7 @@ def _block(head: str, statements: Iterable[_Statement]) -> str:
 
 
 def _group(section: str, head: str, statements: list[_Statement]) -> _Statement:
-    """A block that is no scope of its own."""
+    """A block that does not open a scope."""
     return _Statement(section, _block(head, statements), sum(each.implied_messages for each in statements))
 
 

@@ -46,8 +46,8 @@ def why_unreadable(descriptor: Any, data: bytes, path: str, depth: int = 0) -> s
                 return f"{path.partition('.')[0]} is nested too deeply"
             if field.message_type and content is not None:
                 return why_unreadable(field.message_type, content, f"{path}.{field.name}", depth + 1)
-            return f"{path}.{field.name} is cut off or is no valid {type_name(field)}"
-    return f"{path} has bytes that are no field"
+            return f"{path}.{field.name} is cut off or is not a valid {type_name(field)}"
+    return f"{path} has bytes that are not a field"
 
 
 def _messages_in(message: Any, path: str) -> Iterator[tuple[Any, str]]:
@@ -68,7 +68,7 @@ def check_message(outermost: Any, name: str) -> None:
     for message, path in _messages_in(outermost, name):
         for number in unknown_numbers(message):
             if field := message.DESCRIPTOR.fields_by_number.get(number):
-                raise InvalidRecordError(f"{path}.{field.name} is no valid {type_name(field)}")
+                raise InvalidRecordError(f"{path}.{field.name} is not a valid {type_name(field)}")
             raise InvalidRecordError(f"{path} has a field {number}, which is not in the schema")
         for field in () if is_complete else message.DESCRIPTOR.fields:
             if is_required(field) and not message.HasField(field.name):
@@ -76,7 +76,7 @@ def check_message(outermost: Any, name: str) -> None:
         for field, value in message.ListFields():
             strings = () if field.type != Field.TYPE_STRING else value if is_repeated(field) else [value]
             if any(isinstance(each, bytes) for each in strings):
-                raise InvalidRecordError(f"{path}.{field.name} is no valid string")
+                raise InvalidRecordError(f"{path}.{field.name} is not a valid string")
 
 
 def why_no_json(outermost: Any, name: str) -> str:
@@ -89,14 +89,14 @@ def why_no_json(outermost: Any, name: str) -> str:
         except JSON_ERRORS:
             if kind == "google.protobuf.Any":
                 return f"{path} is an Any whose content is damaged or has a type that is not in the schema"
-            return f"{path} is no valid {kind}"
+            return f"{path} is not a valid {kind}"
     return f"{name} cannot be written as JSON"
 
 
 def json_leaves(descriptor: Any, value: Any, path: str) -> Iterator[tuple[Any, Any, str]]:
     """Checks the objects and lists of a JSON value. Yields the rest in pieces for `from_json`, each with its error."""
     if _OWN_JSON.fullmatch(descriptor.full_name):
-        yield descriptor, value, f"{path} is no valid {descriptor.full_name}"
+        yield descriptor, value, f"{path} is not a valid {descriptor.full_name}"
         return
     if not isinstance(value, dict):
         raise InvalidRecordError(f"{path} must be an object")
@@ -107,7 +107,7 @@ def json_leaves(descriptor: Any, value: Any, path: str) -> Iterator[tuple[Any, A
         if field is None and not (str(key).startswith("[") and descriptor.extension_ranges):
             raise InvalidRecordError(f"{inner} is not in the schema")
         if field is None:
-            yield descriptor, {key: item}, f"{inner} is no extension, or does not fit its type"
+            yield descriptor, {key: item}, f"{inner} is not an extension, or does not fit its type"
         elif item is not None:
             slot = (field.containing_oneof or field).name
             if taken.setdefault(slot, key) != key:
@@ -129,5 +129,5 @@ def _field_leaves(field: Any, value: Any, path: str) -> Iterator[tuple[Any, Any,
         if kind.message_type:
             yield from json_leaves(kind.message_type, item, path)
         elif kind.type == Field.TYPE_BYTES and not _BASE64.fullmatch(str(item)):  # the library skips other characters
-            raise InvalidRecordError(f"{path} is no valid bytes; write them in Base64")
-    yield field.containing_type, {field.name: value}, f"{path} is no valid {type_name(field)}"
+            raise InvalidRecordError(f"{path} is not valid bytes; write them in Base64")
+    yield field.containing_type, {field.name: value}, f"{path} is not a valid {type_name(field)}"

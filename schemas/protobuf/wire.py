@@ -1,4 +1,4 @@
-"""The little of Protobuf's encoding that its library does not offer: message indexes, and where a field ends. Pure."""
+"""The parts of Protobuf's encoding that its library does not offer: message indexes, and where a field ends. Pure."""
 
 from __future__ import annotations
 

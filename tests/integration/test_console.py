@@ -153,7 +153,7 @@ def test_the_replicas_of_a_topic_are_compared(cluster: LocalCluster) -> None:
         while "<progress" in (page := (await client.get("/topics/orders/verify")).text):
             assert 'http-equiv="refresh"' in page
             await asyncio.sleep(0.02)
-        assert "Checked 3 replicas of 1 partition" in page and "all are whole and alike" in page
+        assert "Checked 3 replicas of 1 partition" in page and "all are intact and identical" in page
 
     visit(cluster, test)
 
@@ -205,7 +205,7 @@ def test_offsets_are_shown_before_they_are_set(cluster: LocalCluster) -> None:
         change = re.findall(r'name="changes" value="([^"]+)"', (await client.get(page)).text)
         assert change == ["orders:0:2"]
         said = await post(client, page, "/groups/billing/offsets", changes=change[0], next="/groups/billing")
-        assert "goes on from the new offsets in 1 partitions" in said
+        assert "continues from the new offsets in 1 partitions" in said
         assert ">2</td>" in (await client.get("/groups/billing")).text
         assert "whole number" in (await client.get("/groups/billing?to=offset&at=x")).text
 

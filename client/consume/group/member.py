@@ -154,7 +154,7 @@ class GroupMember:
         return error
 
     async def prepared(self, *, lost: bool) -> None:
-        """The user's thread has given up its partitions. This counts even if the caller is cancelled here."""
+        """The user's thread has revoked its partitions. This counts even if the caller is cancelled here."""
         await asyncio.wait([self._start(self._prepared(lost))])
 
     async def _prepared(self, lost: bool) -> None:

@@ -4,7 +4,7 @@ Its methods take events and return instructions.
 
     state       meaning                                                   next state, and why
     UNJOINED    not a member, perhaps after an error for poll() to raise  PREPARING  `join`
-    PREPARING   a rebalance is needed; first, poll() must give up         JOINING    `prepared`
+    PREPARING   a rebalance is needed; first, poll() must revoke          JOINING    `prepared`
                 partitions in the user's thread; heartbeats continue
     JOINING     JoinGroup was sent, or will be sent again                 SYNCING    response to JoinGroup
     SYNCING     SyncGroup was sent; the group leader computes the         COMPLETING response to SyncGroup
@@ -99,7 +99,7 @@ class SendLeave:
 
 @dataclass(frozen=True, slots=True)
 class WakeUser:
-    """poll() has something to do: give up partitions, take over an assignment, or raise an error."""
+    """poll() has something to do: revoke partitions, take over an assignment, or raise an error."""
 
 
 Instruction = SendJoin | ShareOut | SendSync | SendHeartbeat | SendLeave | WakeUser
@@ -155,7 +155,7 @@ class MemberStateMachine:
         return self._prepare("the consumer has subscribed")
 
     def rejoin(self, reason: str) -> Instructions:
-        """Starts a rebalance: the subscription has changed, partitions were given up (KIP-429), or a group leader has
+        """Starts a rebalance: the subscription has changed, partitions were revoked (KIP-429), or a group leader has
         noticed that topics have changed.
         """
         if self.state is MemberState.STABLE:
@@ -169,7 +169,7 @@ class MemberStateMachine:
         self._last_poll_ms = max(self._last_poll_ms, now_ms)
 
     def prepared(self, *, lost: bool) -> Instructions:
-        """The user's thread has given up its partitions before a rebalance. `lost` is what it saw."""
+        """The user's thread has revoked its partitions before a rebalance. `lost` is what it saw."""
         if self.state is not MemberState.PREPARING:
             return []
         if self.lost and not lost:

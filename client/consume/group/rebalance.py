@@ -1,15 +1,15 @@
-"""The steps of poll(), close() and unsubscribe() that run in the user's thread: giving up partitions and taking over
+"""The steps of poll(), close() and unsubscribe() that run in the user's thread: revoking partitions and taking over
 new ones.
 
 Each operation is written once for both consumers, as a generator of steps. A step is either work for the event loop to
 wait for, or a call of the user's listener. These rules apply:
 
-* Before partitions are given up with auto-commit, the offsets of all returned records are committed, and no others. The
+* Before partitions are revoked with auto-commit, the offsets of all returned records are committed, and no others. The
   next owner skips nothing.
 * `on_partitions_revoked` is called before the partitions go, so that the user can still commit. No record of them is
   returned afterwards.
-* With an eager assignor, all partitions are given up at each rebalance. With a cooperative one (KIP-429), only those
-  that move are given up, and the others are read without interruption.
+* With an eager assignor, all partitions are revoked at each rebalance. With a cooperative one (KIP-429), only those
+  that move are revoked, and the others are read without interruption.
 * Offsets of partitions that already belong to others are not committed. `on_partitions_lost` is called for them.
 """
 
@@ -33,7 +33,7 @@ from .offsets import GroupOffsets
 logger = logging.getLogger(__name__)
 
 _COMMIT_TIMEOUT_MS: Final = 10_000
-"""For the commit before partitions are given up, because the other members are waiting."""
+"""For the commit before partitions are revoked, because the other members are waiting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,15 +88,15 @@ class Rebalance:
             raise error
         while True:
             if self._member.state is MemberState.PREPARING:
-                yield from self._give_up()
+                yield from self._revoke()
             elif self._member.state is MemberState.COMPLETING:
-                yield from self._take_up()
+                yield from self._take_over()
             else:
                 break
         self._raise_failure()
 
     def leave(self, reason: str, *, autocommit: bool, timeout_ms: float | None) -> Steps:
-        """Gives up all partitions and leaves the group. :raises KafkaError: a listener failed; the group was left"""
+        """Revokes all partitions and leaves the group. :raises KafkaError: a listener failed; the group was left"""
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
 
         def remaining_ms() -> float | None:
@@ -120,7 +120,7 @@ class Rebalance:
             callback, offsets, error = self._offsets.completed.popleft()
             yield InUserCode(callback, (offsets, error))
 
-    def _give_up(self) -> Steps:
+    def _revoke(self) -> Steps:
         member = self._member
         lost = member.lost
         owned = set(self._assignment.positions)
@@ -137,7 +137,7 @@ class Rebalance:
             self._assignment.drop(revoked)
         yield OnLoop(lambda: member.prepared(lost=lost))
 
-    def _take_up(self) -> Steps:
+    def _take_over(self) -> Steps:
         member = self._member
         assigned = set(member.assignment().partitions)
         if not all(member.fits(partition.topic) for partition in assigned):
@@ -151,9 +151,9 @@ class Rebalance:
         if revoked:
             yield from self._commit(revoked)
             yield from self._call_listener("on_partitions_revoked", revoked)
-            # Partitions that were given up need another rebalance to get to their new owner (KIP-429). This must be
+            # Partitions that were revoked need another rebalance to get to their new owner (KIP-429). This must be
             # requested here: if the step is interrupted, the next poll would not know about it.
-            yield OnLoop(lambda: member.rejoin("partitions were given up"))
+            yield OnLoop(lambda: member.rejoin("partitions were revoked"))
             self._assignment.drop(revoked)
         self._unannounced = added
         self._assignment.add(sorted(added), reset=None, awaits_committed=True)

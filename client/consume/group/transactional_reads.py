@@ -1,4 +1,4 @@
-"""A consumer as the transactions of a producer see it: what it has read since the last commit, and the way back there.
+"""A producer's view of a consumer in its transactions: what was read since the last commit, and how to rewind it.
 
 After an aborted transaction, a consumer must read its input again. In Kafka's clients, programs have to take care of
 that (KAFKA-17582).
@@ -51,7 +51,7 @@ class TransactionalReads:
     def uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Returns the positions that have moved since the last commit.
 
-        :raises CommitFailedError: partitions were given up after records of them were returned. Another member reads
+        :raises CommitFailedError: partitions were revoked after records of them were returned. Another member reads
             these records again, so a transaction that includes them must be aborted.
         """
         with self._assignment.lock:

@@ -63,7 +63,7 @@ class Damage(NamedTuple):
     end_offset: int | None  # None: up to the last record, whose offset is not known
 
     def describe(self, topic: str) -> str:
-        """For users."""
+        """Describes the damage for users."""
         last = "the end" if self.end_offset is None else self.end_offset - 1
         return f"{topic}-{self.partition}: offsets {self.first_offset} to {last} (file {self.file})"
 
@@ -83,9 +83,9 @@ class ArchivedTopic:
     is_complete: bool = True
     """False if the last backup of it was interrupted, or had to leave a partition out."""
     complete_at: str | None = None
-    """When the last backup began that left nothing out."""
+    """The start time of the last backup that left nothing out."""
     sizes_bytes: Sequence[int] = ()
-    """Of the files of each partition, after that backup. Less means that some were lost or cut short."""
+    """The size of each partition's files after that backup. Less means that some were lost or truncated."""
     end_offsets: Sequence[int] = ()
     """By partition: how far that backup has read, also where it found no record."""
     lifetime: Mapping[str, str] = field(default_factory=dict)
@@ -97,12 +97,12 @@ class ArchivedTopic:
     file_ends: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """By partition and name of the file: the offset after its last record. So the loss of a file can be named."""
     lost: Sequence[Damage] = ()
-    """What damaged files had, and the cluster had not any more when they were repaired."""
+    """The offsets of damaged files that the cluster no longer had when the files were repaired."""
     stamp: int | None = None
     """31 bits that tell its files from those of other topics. None in older backups."""
 
     def owner_id(self, partition: int) -> int:
-        """What the batches of a partition have in place of a producer id, where their checksum covers it."""
+        """The id that a partition's batches carry in the producer id field, where their checksum covers it."""
         return NONE_ID if self.stamp is None else self.stamp << 32 | partition
 
     def with_file_end(self, partition: int, name: str, end_offset: int | None) -> ArchivedTopic:
@@ -114,7 +114,7 @@ class ArchivedTopic:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """All but the records."""
+    """Everything in a backup except the records."""
 
     cluster_id: str
     time: str
@@ -217,13 +217,13 @@ class Archive:
             yield
 
     def write(self, manifest: Manifest) -> None:
-        """Replaces the manifest, or leaves the old one. Beside the records is a copy: they are of no use without it."""
+        """Replaces the manifest atomically, and keeps a copy beside the records, which are useless without it."""
         content = {"version": VERSION, **asdict(manifest)}
         text = json.dumps(content | {"checksum": _checksum(content)}, indent=2) + "\n"
-        _write_whole(self.folder / MANIFEST, text)
+        _write_atomically(self.folder / MANIFEST, text)
         if (self.folder / _MANIFEST_COPY).parent.is_dir():
             check_plain((self.folder / _MANIFEST_COPY).parent)
-            _write_whole(self.folder / _MANIFEST_COPY, text)
+            _write_atomically(self.folder / _MANIFEST_COPY, text)
 
     def read_credentials(self) -> list[StoredCredential]:
         """Empty if the backup has none. :raises KafkaConfigurationError: they cannot be read"""
@@ -252,12 +252,12 @@ class Archive:
             entry = asdict(credential)
             entries.append(entry | {key: base64.b64encode(entry[key]).decode() for key in _KEYS})
         if entries:
-            _write_whole(path, json.dumps(entries, indent=2) + "\n")
+            _write_atomically(path, json.dumps(entries, indent=2) + "\n")
         else:
             path.unlink(missing_ok=True)
 
     def sizes_bytes(self, topic: ArchivedTopic) -> list[int]:
-        """Of the files that each partition has now."""
+        """Returns the current size of each partition's files."""
         return [self.partition_of(topic, number).size_bytes() for number in range(topic.partitions)]
 
     def lacks_files(self, topic: ArchivedTopic) -> bool:
@@ -325,7 +325,7 @@ class ArchivedPartition:
         return False
 
     def size_bytes(self) -> int:
-        """Of the finished files, which are compressed."""
+        """The size of the finished files, which are compressed."""
         return sum(path.stat().st_size for path in self.files())
 
     def scan(
@@ -344,7 +344,7 @@ class ArchivedPartition:
                 yield path, data, scan_file(data, first_offset, end_offset, next_file_offset, self._owner_id)
 
     def _check_plain(self, path: Path) -> None:
-        """Again before each file is used: a link can have been made since `Archive.read`."""
+        """Checks for links before each file is used, because one may have been created since `Archive.read`."""
         check_plain(self._folder.parent.parent, self._folder.parent, self._folder, path)
 
     def file_ends(self) -> dict[str, int]:
@@ -369,7 +369,7 @@ class ArchivedPartition:
     def records(self, *, skip_damage: bool = False) -> Iterator[DecodedRecord]:
         """All records in order, with the offsets that they had.
 
-        :raises CorruptRecordError: a file is damaged, and that is not to be skipped
+        :raises CorruptRecordError: a file is damaged, and damage must not be skipped
         """
         for path, data, parts in self.scan():
             for part in parts:
@@ -495,12 +495,12 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         manifest.client_quotas()
         for own in (*manifest.group_settings.values(), *manifest.client_metrics.values()):
             if not all(isinstance(value, str) for value in own.values()):
-                raise ValueError("a setting is no text")
+                raise ValueError("a setting is not a string")
         return manifest, is_intact
     except (FileNotFoundError, NotADirectoryError):
         return None, False
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise KafkaConfigurationError(f"{path} is no backup of klamm: {error}") from error
+        raise KafkaConfigurationError(f"{path} is not a Klamm backup: {error}") from error
     except OSError as error:
         raise KafkaConfigurationError(f"{path} cannot be read: {error.strerror}") from error
 
@@ -538,7 +538,7 @@ def _create_private(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
 
 
-def _write_whole(path: Path, text: str) -> None:
+def _write_atomically(path: Path, text: str) -> None:
     """Replaces the file, which only its owner can read."""
     unfinished = Path(f"{path}{_UNFINISHED}")
     with open(_create_private(unfinished), "w", encoding="utf-8", newline="\n") as file:

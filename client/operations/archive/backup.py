@@ -40,7 +40,7 @@ Row = TypeVar("Row", bound=tuple[Any, ...])
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
 _READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
-"""A consumer that went on elsewhere by itself would leave records out without a word."""
+"""No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
 _THROTTLED: Final = ".replication.throttled."
 _RIGHTS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
@@ -64,11 +64,13 @@ class Copied:
     renamed: dict[str, str] = field(default_factory=dict)
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
     may_lack_deletions: list[str] = field(default_factory=list)
-    """Compacted topics whose last backup is longer ago than they keep tombstones."""
+    """Compacted topics whose last backup is older than their tombstone retention."""
     repaired: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that were copied again."""
     lost: list[str] = field(default_factory=list)
-    """The same, where the cluster no longer has them. Later backups do not tell of them again; a restore does."""
+    """The offsets that damaged files had lost, and that the cluster no longer has. Later backups do not report them
+    again, but a restore does.
+    """
     manifest_damage: str | None = None
 
 
@@ -84,7 +86,8 @@ async def back_up(
     """Copies these topics, or all. `settings` are those of the client, who must be a super user `with_credentials`.
 
     Committed offsets are read first: so none of them is after the end of the copied records. If a topic cannot be
-    copied, the others are, and `Copied.skipped` tells. `with_schemas`, the topic of the schema registry is copied too.
+    copied, the others are, and `Copied.skipped` names it. If `with_schemas` is set, the topic of the schema registry is
+    copied too.
 
     :raises KafkaError: the cluster does not answer, or the user may not see its settings
     :raises KafkaConfigurationError: the directory has something else, or another backup writes to it
@@ -155,7 +158,7 @@ async def back_up(
 
 
 async def _chosen(admin: AsyncAdmin, names: Collection[str], with_schemas: bool) -> list[TopicInfo]:
-    """The schemas come last, so that the backup has the schema of each of its records."""
+    """Returns the topics to copy. The schemas come last, so that the backup has the schema of each of its records."""
     if names and with_schemas and SCHEMAS_TOPIC not in names and SCHEMAS_TOPIC in await admin.list_topics():
         names = [*names, SCHEMAS_TOPIC]
     found = [topic for topic in await admin.describe_topics(names or None) if names or not topic.is_internal]
@@ -182,7 +185,7 @@ async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: Ar
 
 
 def _created_again(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
-    """New names for the topics of earlier backups whose names other topics have now."""
+    """Returns new names for the topics of earlier backups that have since been deleted and created again."""
     if before is None:
         return {}
     ids = {topic.name: str(topic.topic_id) for topic in topics}
@@ -315,7 +318,7 @@ async def _describe(
 
 
 async def _with_group_settings(admin: AsyncAdmin, now: Manifest, before: Manifest | None, copied: Copied) -> Manifest:
-    """If the user may not see them, those of the backup before stay."""
+    """Adds the settings of groups. If the user may not see them, those of the previous backup are kept."""
     try:
         return replace(now, group_settings=await read_settings(admin, ConfigResourceType.GROUP))
     except GroupAuthorizationFailedError as error:
@@ -490,7 +493,9 @@ async def _read(
 
 
 async def _follow_retention(consumer: AsyncConsumer, ends: Mapping[TopicPartition, int]) -> int:
-    """Goes on at the start of each log that begins after the position by now. Returns the offsets left out."""
+    """Seeks to the start of each log that retention has moved past the position. Returns the offsets that
+    were missed.
+    """
     missed = 0
     for partition, start in (await consumer.beginning_offsets(list(ends))).items():
         position = await consumer.position(partition)

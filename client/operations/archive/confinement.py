@@ -1,7 +1,7 @@
 """Keeps a backup and a restore inside the directory of the backup.
 
-Whoever can write there must not be able to make either of them read or write other files of the user who runs it. So
-names from the manifest are single plain names, and the directory has no links.
+Someone who can write to that directory must not be able to trick either command into reading or writing other files of
+the user who runs it. So names from the manifest are single plain names, and the directory has no links.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ async def repair(
     """Replaces each damaged file of the partitions that have a leader. Returns what is repaired, and what is lost.
 
     `save` writes the topic to the manifest. A loss is saved before its file is replaced: afterwards nothing else would
-    show it. Such a file is kept under another name, for whoever can get more out of it.
+    show it. Such a file is kept under another name, in case someone can recover more from it.
 
     :raises KafkaError: the cluster does not send the records; the file stays as it is
     """

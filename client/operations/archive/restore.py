@@ -43,11 +43,11 @@ _WHILE_RESTORING: Final = {
     "retention.bytes": "-1",
     "retention.ms": "-1",
 }
-"""Otherwise old records would be refused, deleted again at once, or get the time of today."""
+"""Topic settings during a restore. Without them, old records would be refused, deleted or given today's time."""
 _WITH_LARGE_RECORDS: Final = dict.fromkeys(
     ("max.decompressed.message.bytes", "max.message.bytes"), str(RECORD_BATCH_BYTES_MAX)
 )
-"""In addition, where the cluster takes them. The topic may have had other limits when its records were written."""
+"""Further settings, if the cluster accepts them. The topic may have had higher limits in the past."""
 _POLICY: Final = "cleanup.policy"
 _LARGE_RECORDS_LEVEL: Final = 33
 _PRODUCER: Final[dict[str, Any]] = {"compression_type": "zstd", **FOR_ANY_RECORD}
@@ -74,17 +74,18 @@ async def restore(
     """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
 
     Records keep their partition, order, key, value, headers and time. Their offsets begin at 0 again, and those of
-    groups are changed accordingly. If a restore was interrupted, the next one goes on where it stopped. Damaged
+    groups are changed accordingly. If a restore was interrupted, the next one resumes where it stopped. Damaged
     parts of the backup are skipped, and `Restored.left_out` names them.
 
     Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
     that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
     only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
 
-    Rights may have been taken away since the backup. So ACLs and passwords come back only into a new cluster without
-    topics and ACLs, or `with_rights`. See `rights.py`.
+    Rights may have been revoked since the backup. So ACLs and passwords come back only into a new cluster without
+    topics and ACLs, or if `with_rights` is set. See `rights.py`.
 
-    `with_schemas`, the topic of the schema registry comes back too, first and with its offsets. See `schema_log.py`.
+    If `with_schemas` is set, the topic of the schema registry comes back too, first and with its offsets. See
+    `schema_log.py`.
 
     :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
         would be changed has members; nothing was changed
@@ -173,7 +174,9 @@ async def restore(
 
 
 def _chosen(manifest: Manifest, names: Collection[str], with_schemas: bool) -> list[ArchivedTopic]:
-    """The schemas come first, so that no record is there without its schema. Dead letters come after their jobs."""
+    """Returns the topics to restore: schemas first, so that no record lacks its schema, and dead letters after their
+    jobs.
+    """
     schemas = [topic for topic in manifest.topics if topic.name == SCHEMAS_TOPIC and with_schemas]
     others = sorted((topic for topic in manifest.topics if topic.name != SCHEMAS_TOPIC), key=_has_dead_letters)
     return [*schemas, *(topic for topic in others if not names or topic.name in names)]
@@ -184,7 +187,7 @@ def _has_dead_letters(topic: ArchivedTopic) -> bool:
 
 
 async def _in_use(consumer: AsyncConsumer, there: Mapping[str, TopicInfo]) -> list[TopicInfo]:
-    """A cluster is still new if a registry has only created its topic there."""
+    """Returns the topics that show that the cluster is in use. The empty topic of a registry does not count."""
     partition = TopicPartition(SCHEMAS_TOPIC, 0)
     is_used = SCHEMAS_TOPIC in there and (await consumer.end_offsets([partition]))[partition] > 0
     return [topic for topic in there.values() if is_used or topic.name != SCHEMAS_TOPIC]
@@ -213,7 +216,7 @@ async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
 
 
 async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> bool:
-    """Where there are ACLs, they may hide topics from this user."""
+    """True if the cluster has topics, or has ACLs that may hide them from this user."""
     if not all(topic.is_internal for topic in visible):
         return True
     try:
@@ -437,7 +440,9 @@ async def _restore_groups(
     missing: Collection[str],
     restored: Restored,
 ) -> None:
-    """An offset becomes the number of records before it. In topics that were not `missing`, groups keep theirs."""
+    """Restores committed offsets. Each becomes the number of records before it. Only the offsets in `missing` topics
+    replace those that a group already has.
+    """
     for group_id, rows in manifest.groups.items():
         offsets = {
             TopicPartition(topic, partition): bisect_left(places[TopicPartition(topic, partition)], offset)

@@ -1,6 +1,7 @@
 """Restores ACLs, passwords and quotas, or tells which of them a cluster lacks.
 
-What a cluster lacks of its backup may have been taken away on purpose, so `restore.py` decides whether it comes back.
+A right that is in the backup but not in the cluster may have been revoked on purpose, so `restore.py` decides whether
+to restore it.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ async def note_missing_rights(admin: AsyncAdmin, manifest: Manifest, restored: R
 
 
 async def restore_quotas(admin: AsyncAdmin, manifest: Manifest, restored: Restored, *, replaces: bool) -> None:
-    """Unless it `replaces` them, users, client ids and addresses that have quotas in the cluster keep those."""
+    """Restores quotas. Users, client ids and addresses that already have quotas keep them, unless `replaces` is set."""
     # Older clusters took quotas for names of hosts. They never applied, and are refused now.
     quotas = [quota for quota in manifest.client_quotas() if is_address(quota.entity.get("ip") or "::")]
     if quotas and not replaces:
@@ -68,8 +69,8 @@ def _credentials(archive: Archive, restored: Restored) -> list[StoredCredential]
 async def _restore_users(
     admin: AsyncAdmin, manifest: Manifest, credentials: list[StoredCredential], restored: Restored
 ) -> None:
-    """Who can log in to the cluster already keeps that password: it may have been changed for a reason. Users who had
-    none any more at the last backup do not get it back: credentials can be older than that.
+    """Restores passwords. A user who already has one keeps it: it may have been changed for a reason. Users who had no
+    password at the last backup get none, because the saved credentials can be older than that backup.
     """
     there = await _users(admin)
     missing = [each for each in credentials if each.user in manifest.users and each.user not in there]

@@ -28,7 +28,7 @@ class IntactBatch(NamedTuple):
 
 
 class DamagedPart(NamedTuple):
-    """Bytes that are no intact batch, or that are missing at the end."""
+    """Bytes that are not an intact batch, or that are missing at the end."""
 
     position: int
     first_offset: int
@@ -80,7 +80,9 @@ def _checked_batches(data: bytes) -> Iterator[IntactBatch]:
 
 
 def _next_batch(data: bytes, damaged_at: int) -> int | None:
-    """Believes the damaged batch's length if it can: the value of a record may look like a batch."""
+    """Finds the next intact batch. It tries the damaged batch's own length first, because the value of a record may
+    look like a batch.
+    """
     if damaged_at + HEADER_SIZE <= len(data):
         end = damaged_at + parse_header(data, damaged_at).size_bytes
         if end > damaged_at and _header_at(data, end) is not None:

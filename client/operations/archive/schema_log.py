@@ -26,7 +26,7 @@ _EMPTY_POLLS_MAX: Final = 300
 
 
 class Filler(NamedTuple):
-    """Takes up an offset. It is a tombstone, so compaction removes it."""
+    """A record that only occupies an offset. It is a tombstone, so compaction removes it."""
 
     offset: int
     timestamp: int

@@ -72,7 +72,9 @@ def with_new_offsets(snapshot: ShareSnapshot, places: Sequence[int]) -> ShareSna
 def with_new_origins(
     records: Iterable[DecodedRecord], places: Mapping[TopicPartition, Sequence[int]]
 ) -> Iterator[DecodedRecord]:
-    """Dead letters name their jobs by offset. With the old one, another job would be sent back in their place."""
+    """Updates the offsets by which dead letters name their jobs. With the old ones, the wrong jobs would be
+    sent back.
+    """
     for record in records:
         origin = origin_of(record.headers)
         offsets = None if origin is None else places.get(TopicPartition(origin.topic, origin.partition))
@@ -92,7 +94,7 @@ async def restore_share_groups(
     missing: Collection[str],
     restored: Restored,
 ) -> None:
-    """In topics that were not `missing`, a group keeps what it knows."""
+    """Restores the state of share groups. In topics that were not `missing`, a group keeps the state that it has."""
     known = {each.group_id for each in await admin.list_share_groups(complete=True)} if saved else set()
     for group_id, rows in saved.items():
         there = await admin.list_share_group_offsets(group_id) if group_id in known else {}

@@ -159,7 +159,7 @@ class ClusterStatus:
 
     @property
     def notes(self) -> list[str]:
-        """What is no fault but worth knowing, such as records that were set aside, and the latest repairs."""
+        """Returns remarks that are not faults, such as records that were set aside, and the latest repairs."""
         return [*([_TEST_CLUSTER] if self.is_test_cluster else []), *note_lines(self.reported)]
 
     def to_json(self) -> dict[str, Any]:

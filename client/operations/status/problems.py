@@ -50,7 +50,8 @@ def fault_lines(reported: ProblemList) -> list[str]:
     """Returns why the cluster is not healthy, or cannot be known to be."""
     lines = _lines(reported.faults, reported.faults_left_out, "more problem")
     lines += [
-        f"the active controller has not heard from broker-{broker_id} yet, so it is not known if its replicas are whole"
+        f"the active controller has not heard from broker-{broker_id} yet, so it is not known if its replicas are "
+        "intact"
         for broker_id in reported.unheard_brokers
     ]
     return lines
@@ -73,7 +74,7 @@ def fault_counts(topic: str, reported: ProblemList) -> list[str]:
 
 
 def note_lines(reported: ProblemList) -> list[str]:
-    """Returns what is worth knowing, though it is no fault: what lasts, and then what was repaired last."""
+    """Returns the remarks that are not faults: lasting conditions first, and then the latest repairs."""
     return [
         *_lines(reported.notices, reported.notices_left_out, "more note"),
         *(f"{_time(event)}, {line_of(event)}" for event in reported.events[-EVENTS_SHOWN:]),

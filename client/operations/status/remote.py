@@ -1,8 +1,8 @@
 """Asks the nodes of a cluster on any machines about its state, starting with its bootstrap servers.
 
 Every broker and controller is asked directly. This reveals a broker that the others see, but that clients cannot reach
-at its advertised address. Controllers are often closed to clients; then the active one reports on the others. It
-also does for brokers that let in Klamm's clients from their own machine alone.
+at its advertised address. Controllers are often closed to clients; then the active one reports on the others. It also
+reports on brokers that accept Klamm's clients only from their own machine.
 """
 
 from __future__ import annotations

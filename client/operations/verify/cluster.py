@@ -47,7 +47,7 @@ async def verify(
     failed: dict[int, KafkaError] = {}
 
     async def ask(broker_id: int, request: DigestReplicaRequest) -> DigestReplicaResponse:
-        """A broker that hangs is waited for once, and not for each of its partitions."""
+        """Sends a request to a broker. One that hangs is waited for only once, and not for each of its partitions."""
         if broker_id not in failed:
             try:
                 response: DigestReplicaResponse = await cluster.call_broker(

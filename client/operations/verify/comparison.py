@@ -17,7 +17,7 @@ from .findings import Finding
 
 
 class Suspect(NamedTuple):
-    """A record that `holders` have, and `lacking` do not."""
+    """A record that the replicas in `holders` have, and those in `lacking` do not."""
 
     offset: int
     holders: tuple[int, ...]

@@ -55,7 +55,7 @@ class PartitionResult:
     read_bytes: int = 0  # on all replicas together
     findings: list[Finding] = field(default_factory=list)
     findings_left_out: int = 0
-    ok: bool = True  # all replicas were compared, and are whole and alike now
+    ok: bool = True  # all replicas were compared, and are intact and identical now
 
     def add(self, finding: Finding) -> None:
         """Adds a finding, or extends an earlier one that it continues."""
@@ -78,7 +78,9 @@ class Verification:
 
     @property
     def ok(self) -> bool:
-        """True if every replica was compared, and all are whole and alike. Damage that was repaired does not count."""
+        """True if every replica was compared, and all are intact and identical. Damage that was repaired does not
+        count.
+        """
         return all(each.ok for each in self.partitions)
 
     @property
@@ -104,7 +106,7 @@ class Verification:
         partitions = count_of(len(self.partitions), "partition")
         if self.ok:
             megabytes = sum(each.read_bytes for each in self.partitions) / 1e6
-            return f"Checked {replicas} of {partitions} ({megabytes:,.1f} MB): all are whole and alike."
+            return f"Checked {replicas} of {partitions} ({megabytes:,.1f} MB): all are intact and identical."
         bad = sum(not each.ok for each in self.partitions)
         return f'Not verified: {bad} of {partitions}. See "Compare the replicas" in docs/internals/durability.md.'
 

@@ -22,7 +22,9 @@ from .comparison import Comparison
 from .findings import Finding, PartitionResult
 
 WAIT_S_MAX: Final = 10.0
-"""For a repair, or for a replica in sync to learn the high watermark. A replica is waited for in vain only once."""
+"""How long to wait for a repair, or for an in-sync replica to learn the high watermark. A replica that exceeds it once
+is not waited for again.
+"""
 SUSPECT_KEYS_MAX: Final = 500_000
 _POLL_S: Final = 0.1
 
@@ -37,7 +39,7 @@ class PartitionWalk:
     def __init__(self, result: PartitionResult, topic_id: bytes, in_sync: Collection[int], ask: Ask) -> None:
         self.result: Final = result
         self.size_bytes = 0
-        """Of the largest replica."""
+        """The size of the largest replica."""
         self._ask = ask
         self._request = DigestReplicaRequest(topic=result.topic, topic_id=topic_id, partition=result.partition)
         self._in_sync = in_sync
@@ -50,7 +52,7 @@ class PartitionWalk:
 
     @property
     def share_done(self) -> float:
-        """From 0 to 1."""
+        """The fraction that has been compared, from 0 to 1."""
         result = self.result
         return (self._offset - result.first_offset) / max(1, result.end_offset - result.first_offset)
 

@@ -67,7 +67,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
     new = _named(given, chosen, pattern_type)
     if not new:
-        raise AclOptionError("say who: use --allow-principal or --deny-principal")
+        raise AclOptionError("no principal was given; use --allow-principal or --deny-principal")
     # Scripts have such lines, and go on in Kafka. An allowance that never applies weakens nothing.
     idle = [entry for entry in new if entry.permission is Permission.ALLOW and entry.mistake()]
     for mistake in dict.fromkeys(entry.mistake() for entry in idle):
@@ -89,7 +89,7 @@ def _list(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: P
 def _remove(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
     named = _named(given, chosen, pattern_type)
     if not named and (given.operation or given.producer or given.consumer or given.allow_host or given.deny_host):
-        raise AclOptionError("say whose ACLs: use --allow-principal or --deny-principal")
+        raise AclOptionError("no principal was given; use --allow-principal or --deny-principal")
     wanted = filters(chosen, pattern_type, named)
     with connect(ClientSettings.of(given)) as connection:
         _print("Removing", _matching(connection, wanted))

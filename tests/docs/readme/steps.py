@@ -51,7 +51,7 @@ NEXT: Final = (
     *_and_back("klamm broker kill 2", "klamm broker start 2"),
     *_and_back("klamm broker pause 2", "klamm broker resume 2"),
     *_and_back("klamm broker cut-off 2", "klamm broker reconnect 2"),
-    Step("klamm verify", "all are whole and alike"),
+    Step("klamm verify", "all are intact and identical"),
     Step("klamm controller", "kill", exit_code=2),
     Step("klamm down", "The cluster has stopped"),
     Step("klamm up", _RUNNING),

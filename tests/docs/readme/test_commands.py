@@ -28,7 +28,7 @@ def test_rule_3_the_readme_works_up_to_the_demo_which_loses_no_acked_record(term
     shown = terminal.follow(steps.DEMO)
     for fault in ("kill -9 of the leader", "kill -9 of the active controller", "SIGSTOP of a follower"):
         assert fault in shown
-    assert "a flipped bit in a leader's log" in shown and "the consumer has got the whole records" in shown
+    assert "a flipped bit in a leader's log" in shown and "the consumer received intact records" in shown
     assert all(f"records of partition {partition} on all replicas" in shown for partition in range(6))
     assert "ERROR" not in shown
 

@@ -170,7 +170,7 @@ def test_a_backup_names_the_records_that_nobody_can_read_and_copies_the_other_pa
         copied = await as_client(world, back_up(tmp_path, bootstrap_servers=world.bootstrap_servers))
         assert copied.records == 7 + 20
         assert copied.skipped == [
-            "orders-0 at offset 7: no replica has a whole copy of the records; see `klamm status`"
+            "orders-0 at offset 7: no replica has an intact copy of the records; see `klamm status`"
         ]
 
     simulate(5, main)

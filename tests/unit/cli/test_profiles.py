@@ -180,7 +180,7 @@ def test_the_samples_of_the_page(connections: list[Connection], monkeypatch: pyt
         ("status --folder other --profile production", "cannot be used with --profile"),
         ("status --folder other --bootstrap-servers a:1", "cannot be used with --profile"),
         ("up --profile production", "--profile"),
-        ("profile use ../other", "no name of a profile"),
+        ("profile use ../other", "not a valid profile name"),
         ("profile delete other", "does not exist"),
         ("profile create production --bootstrap-servers a:1", "exists"),
         ("profile create local --bootstrap-servers a:1", "choose another one"),

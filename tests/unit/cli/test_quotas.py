@@ -43,8 +43,8 @@ def test_limits_are_read_and_shown_exactly(admin: Mock, key: str, text: str, lim
 @pytest.mark.parametrize(
     ("command", "said"),
     [
-        ("set producer_byte_rate=1MB", "say for whom"),
-        ("delete", "say for whom"),
+        ("set producer_byte_rate=1MB", "name whom the quotas are for"),
+        ("delete", "name whom the quotas are for"),
         ("delete --user ann --user bob", "either one --user or --default user"),
         ("delete --ip 10.0.0.1 --default ip", "either one --ip or --default ip"),
         ("set --user User:ann producer_byte_rate=1MB", "write --user ann"),

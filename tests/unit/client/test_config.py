@@ -107,7 +107,7 @@ def test_no_group_is_no_error() -> None:
     assert consumer_config({"group_id": None}).auto_offset_reset == "latest"
 
 
-def test_assignors_are_made_anew_for_each_consumer_since_they_remember() -> None:
+def test_each_consumer_gets_its_own_assignors_because_they_have_state() -> None:
     strategy = ["cooperative-sticky", StickyPartitionAssignor, RangePartitionAssignor()]
     made = [consumer_config({"partition_assignment_strategy": strategy}).partition_assignment_strategy for _ in "ab"]
     assert [[assignor.name for assignor in assignors] for assignors in made] == 2 * [

@@ -452,7 +452,7 @@ def test_kip_320_a_seek_with_an_epoch_notices_that_the_record_before_is_lost() -
 
 
 @pytest.mark.parametrize("elections", [0, 2])
-def test_a_topic_that_is_made_anew_is_begun_anew(elections: int) -> None:
+def test_a_recreated_topic_is_read_from_its_start(elections: int) -> None:
     # Neither an offset nor a leader epoch of the old topic means anything in the new one.
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         for _ in range(elections):
@@ -469,7 +469,7 @@ def test_a_topic_that_is_made_anew_is_begun_anew(elections: int) -> None:
     run(body, "orders", fetch_max_wait_ms=50)
 
 
-def test_a_topic_that_is_made_anew_is_read_from_its_first_record_by_who_was_there_before() -> None:
+def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
@@ -481,7 +481,7 @@ def test_a_topic_that_is_made_anew_is_read_from_its_first_record_by_who_was_ther
     run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="latest")
 
 
-def test_a_topic_that_is_made_anew_is_an_error_where_nothing_resets_the_offset() -> None:
+def test_a_recreated_topic_is_an_error_without_an_offset_reset() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
@@ -530,7 +530,7 @@ def test_a_damaged_batch_is_named_after_all_before_it_was_given() -> None:
     run(body, "orders", records=30)
 
 
-def test_records_that_no_replica_has_whole_are_reported_and_asked_for_again() -> None:
+def test_records_that_no_replica_has_intact_are_reported_and_asked_for_again() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.fetch_faults.append((ErrorCode.CORRUPT_MESSAGE, 1))
         consumer.assign([ORDERS])

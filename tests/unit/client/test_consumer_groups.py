@@ -189,7 +189,7 @@ def test_an_auto_commit_never_comes_after_a_newer_commit() -> None:
     run(body, partitions=1)
 
 
-def test_a_topic_that_is_made_anew_is_read_from_its_first_record_also_after_a_rebalance() -> None:
+def test_a_recreated_topic_is_read_from_its_first_record_also_after_a_rebalance() -> None:
     """The group has no offset for the new topic, and `latest` would skip what was written before the rebalance."""
 
     async def body(world: World) -> None:
@@ -477,7 +477,7 @@ def test_no_record_of_a_partition_is_given_out_after_it_was_revoked() -> None:
     run(body)
 
 
-def test_the_listener_may_commit_while_it_gives_up_and_seek_while_it_takes_up() -> None:
+def test_the_listener_may_commit_on_revocation_and_seek_on_assignment() -> None:
     async def body(world: World) -> None:
         class Seeker(ConsumerRebalanceListener):
             async def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:

@@ -245,7 +245,7 @@ def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
     run(body, **PATIENT)
 
 
-def test_rule_17_records_keep_their_order_into_a_topic_that_is_made_anew() -> None:
+def test_rule_17_records_keep_their_order_into_a_recreated_topic() -> None:
     # The new topic's leader accepts any first sequence: nothing may be sent there while an answer for the old topic is
     # due.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -327,7 +327,7 @@ def test_kip_360_lost_acked_records_start_a_new_epoch_and_nothing_stops() -> Non
     run(body)
 
 
-def test_rule_17_what_an_earlier_leader_may_have_is_given_up_where_a_later_one_lacks_what_was_before_it() -> None:
+def test_rule_17_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batches_before_it() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         for number in range(2):
             await producer.send_and_wait("orders", b"%d" % number, partition=0)
@@ -361,7 +361,7 @@ def test_rule_17_what_an_earlier_leader_may_have_is_not_split() -> None:
     run(body, linger_ms=20)
 
 
-def test_a_record_that_fails_for_good_fails_alone() -> None:
+def test_a_record_that_fails_permanently_fails_alone() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
         cluster.faults.append(ProduceFault(error=ErrorCode.INVALID_RECORD, message="no such thing"))

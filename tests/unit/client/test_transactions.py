@@ -778,7 +778,7 @@ def test_a_rebalance_repeats_the_transaction_without_an_error() -> None:
     run(body, records=20)
 
 
-def test_records_of_partitions_that_were_given_up_in_the_block_are_not_committed() -> None:
+def test_records_of_partitions_that_were_revoked_in_the_block_are_not_committed() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g")

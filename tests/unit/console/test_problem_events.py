@@ -35,7 +35,7 @@ def test_damage_and_its_repair_are_one_event_each() -> None:
 def test_many_partitions_that_wait_are_one_event_and_so_is_the_end() -> None:
     waiting = ProblemList(faults=tuple(replace(WAITS, partition=number) for number in range(50)))
     assert titles(NOTHING, waiting) == ["orders-0, orders-1 and 48 more partitions: the election of a leader waits"]
-    assert titles(waiting, NOTHING) == ["orders-0, orders-1 and 48 more partitions: the election waits no longer"]
+    assert titles(waiting, NOTHING) == ["orders-0, orders-1 and 48 more partitions: the election no longer waits"]
     assert titles(waiting, ProblemList(faults_left_out=50)) == []
 
 

@@ -86,7 +86,7 @@ class DurabilityOracle:
         return self._wholeness.what_is_missing(self._lost)
 
     def is_lost(self, state: PartitionImage) -> bool:
-        """True if faults have broken the premise after all: no replica has a whole copy of some committed record."""
+        """True if faults have broken the premise after all: no replica has an intact copy of some committed record."""
         key = state.topic_id_partition
         return key in self._lost and any((each, key) in self._oracles.decay for each in state.replicas)
 

@@ -69,7 +69,7 @@ async def is_answered(stub: Any) -> bool:
     return True
 
 
-def test_a_connection_that_died_without_a_word_is_given_up_and_made_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connection_that_died_silently_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     # The usual pings, but sooner. The relay's kernel acknowledges them, so TCP's own time-out (keepalive_timeout_ms)
     # does not apply, but the one for the ping's answer does.
     options = {name: 100 if name == "grpc.keepalive_time_ms" else value for name, value in channels.CLIENT_OPTIONS}

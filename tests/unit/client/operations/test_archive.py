@@ -68,7 +68,7 @@ def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
 @pytest.mark.parametrize("part", [{"acls": [{"resource_type": "Topic"}]}, {"quotas": [{"entity": 5}]}])
 def test_mistakes_in_rules_are_noticed_before_anything_is_restored(tmp_path: Path, part: dict[str, Any]) -> None:
     Archive(tmp_path).write(Manifest("cluster", "today", **part))
-    with pytest.raises(KafkaConfigurationError, match="is no backup"):
+    with pytest.raises(KafkaConfigurationError, match="is not a Klamm backup"):
         Archive(tmp_path).read()
 
 

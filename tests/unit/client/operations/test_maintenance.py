@@ -71,11 +71,11 @@ def faults(*found: tuple[str, int], topic: str | None = "orders") -> ProblemList
         (faults(("damaged", 1), ("damaged", 2), ("damaged", 3)), "orders-0 would have only damaged replicas in sync"),
         (faults(("conflict", WORKER)), "orders-0 on broker-1001 has committed records that its leader lacks"),
         (faults(("damaged", 2), topic=None), "a damaged replica of a topic that you may not describe"),
-        (ProblemList(unheard_brokers=(2,)), "it is not known which other replicas are whole"),
-        (ProblemList(faults_left_out=1), "it is not known which other replicas are whole"),
+        (ProblemList(unheard_brokers=(2,)), "it is not known which other replicas are intact"),
+        (ProblemList(faults_left_out=1), "it is not known which other replicas are intact"),
     ],
 )
-def test_rule_44_the_last_whole_copy_must_not_stop(reported: ProblemList, reason: str | None) -> None:
+def test_rule_44_the_last_intact_copy_must_not_stop(reported: ProblemList, reason: str | None) -> None:
     admin = admin_with(partition_info())
     admin.describe_cluster.return_value = admin.describe_cluster()._replace(problems=reported)
     assert [reason is not None and reason in each for each in reasons_not_to_stop(admin, 1)] == [True] * bool(reason)

@@ -230,14 +230,15 @@ def test_the_memory_for_suspects_is_bounded(monkeypatch: pytest.MonkeyPatch) -> 
     assert [finding.kind for finding in replicas.verify().findings] == ["not_compared"]
 
 
-def test_a_user_who_sees_no_topic_is_not_told_that_all_is_whole() -> None:
+def test_a_user_who_sees_no_topic_is_not_told_that_all_is_intact() -> None:
     assert Verification(()).summary == "Nothing was checked: there is no topic, or none that you may describe."
 
 
 def test_the_wording() -> None:
     results = [PartitionResult("orders", number, (1, 2)) for number in range(2)]
     assert (
-        Verification(tuple(results)).summary == "Checked 4 replicas of 2 partitions (0.0 MB): all are whole and alike."
+        Verification(tuple(results)).summary
+        == "Checked 4 replicas of 2 partitions (0.0 MB): all are intact and identical."
     )
     results[0].add(Finding("repaired", (1,), 5, 9))
     assert Verification(tuple(results)).ok

@@ -108,7 +108,7 @@ def test_rule_17_a_leader_may_have_forgotten_the_producer_id_after_a_long_silenc
     assert send_all(queue, KNOWN_MS + 1) == batches[1:]
 
 
-def test_rule_17_a_topic_made_anew_and_a_new_leader_may_not_know_the_producer_id() -> None:
+def test_rule_17_a_recreated_topic_and_a_new_leader_may_not_know_the_producer_id() -> None:
     for topic_id, leader_epoch in ((UUID(int=2), 0), (TOPIC_ID, 1)):
         queue, batches = queue_of(3)
         queue.send_to(1, topic_id, leader_epoch)
@@ -205,7 +205,7 @@ def test_rule_17_a_lost_batch_that_was_written_after_all_changes_nothing() -> No
     assert (unsent.producer_epoch, unsent.base_sequence) == (0, 20)
 
 
-def test_rule_17_what_an_earlier_leader_may_have_is_not_written_anew_under_a_later_one() -> None:
+def test_rule_17_what_an_earlier_leader_may_have_is_not_written_again_under_a_later_one() -> None:
     # The later leader lacks the batch. But if it dies before the earlier one has truncated its log, that one leads
     # again.
     queue, (lost, sent, behind) = queue_of(3)

@@ -94,7 +94,7 @@ def test_round_robin_gives_what_kafka_pythons_gives(found: dict[str, int], membe
     assert RoundRobinPartitionAssignor().assign(found, members) == theirs(TheirRoundRobin, found, members)
 
 
-def test_round_robin_passes_over_who_is_not_subscribed() -> None:
+def test_round_robin_skips_members_that_are_not_subscribed() -> None:
     members = [member("c0", "t0"), member("c1", "t0", "t1"), member("c2", "t0", "t1", "t2")]
     assert RoundRobinPartitionAssignor().assign({"t0": 1, "t1": 2, "t2": 3}, members) == {
         "c0": [("t0", 0)],

@@ -46,8 +46,8 @@ def test_the_stored_text_keeps_the_order_and_the_normalized_one_sorts() -> None:
         ({"$ref": "http://127.0.0.1:1/a.json"}, "Nothing is fetched"),
         ({"$ref": "#"}, "leads back to itself"),
         ({"anyOf": [{"not": {"$ref": "#"}}]}, "leads back to itself"),
-        ({"$id": "http://[", "items": {"$id": "a"}}, "no URI"),
-        ({"pattern": "("}, "no regular expression"),
+        ({"$id": "http://[", "items": {"$id": "a"}}, "not a URI"),
+        ({"pattern": "("}, "not a valid regular expression"),
         pytest.param('{"not":' * 200 + "{}" + "}" * 200, "levels deep", id="deep"),
     ],
 )

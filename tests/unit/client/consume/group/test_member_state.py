@@ -137,7 +137,7 @@ def test_a_rebalance_during_the_sync_joins_at_once_and_claims_what_it_had_before
     assert machine.owned_generation_id == 4, "generation 5 gave it nothing"
 
 
-def test_heartbeats_go_on_while_the_user_has_yet_to_give_up_partitions() -> None:
+def test_heartbeats_go_on_while_the_user_has_yet_to_revoke_partitions() -> None:
     machine = stable()
     assert machine.next_deadline_ms() == INTERVAL_MS
     assert machine.tick(INTERVAL_MS - 1) == []
@@ -159,7 +159,7 @@ def test_a_heartbeat_without_an_answer_is_sent_again_soon() -> None:
 @pytest.mark.parametrize(
     ("error", "member_id"), [(ErrorCode.UNKNOWN_MEMBER_ID, ""), (ErrorCode.ILLEGAL_GENERATION, "m")]
 )
-def test_a_lost_membership_is_joined_anew_and_what_was_owned_is_lost(error: ErrorCode, member_id: str) -> None:
+def test_a_member_that_lost_its_membership_joins_again_without_its_partitions(error: ErrorCode, member_id: str) -> None:
     for machine, event in (
         (one := stable(), lambda: one.heartbeat_answered(1, error, 0)),
         (two := stable(), lambda: two.commit_refused(1, error)),
@@ -172,7 +172,7 @@ def test_a_lost_membership_is_joined_anew_and_what_was_owned_is_lost(error: Erro
         assert machine.owned_generation_id is None
 
 
-def test_a_membership_lost_while_the_user_gives_up_has_to_be_given_up_as_lost() -> None:
+def test_partitions_are_reported_as_lost_if_the_membership_ends_while_they_are_revoked() -> None:
     machine = stable()
     machine.rejoin("why")
     machine.heartbeat_answered(1, ErrorCode.UNKNOWN_MEMBER_ID, 0)
@@ -197,7 +197,7 @@ def test_answers_of_an_older_generation_mean_nothing() -> None:
     assert machine.state is MemberState.STABLE
 
 
-def test_a_fenced_static_member_is_out_for_good() -> None:
+def test_a_fenced_static_member_never_rejoins() -> None:
     machine = stable(is_static=True)
     assert machine.heartbeat_answered(1, ErrorCode.FENCED_INSTANCE_ID, 0) == [WakeUser()]
     assert machine.state is MemberState.FENCED and isinstance(machine.error, FencedInstanceIdError)
