@@ -46,7 +46,7 @@ _REMARKS: Final = {
     "renew_delegation_token": "always an error",
     "expire_delegation_token": "always an error",
     "describe_delegation_token": "always an error",
-    "describe_quorum": "brokers are no observers; offsets are indexes of the Raft log",
+    "describe_quorum": "brokers are not observers; offsets are indexes of the Raft log",
 }
 _MISSING: Final = {
     "descriptions of topologies (KIP-1331), which need a plug-in in Kafka": (

@@ -29,7 +29,7 @@ class KlammDocstrings(griffe.Extension):
     """Prepares the classes and functions that the pages ask for."""
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
-        """Is called when all modules are read."""
+        """Called when all modules are read."""
         objects = {path: _real(pkg[path.removeprefix("klamm.")]) for path in documented()}
         self._links = {error.__name__: f"klamm.proto.errors.{error.__name__}" for error in error_classes()}
         self._links |= {each.name: path for path, each in reversed(objects.items())}

@@ -1,6 +1,6 @@
-"""Lets the explorer search each planted bug and the mended shop, and prints what it finds and how long that takes.
+"""Lets the explorer search each planted bug and the fixed shop, and prints what it finds and how long that takes.
 
-The exit code is 1 if it misses a bug, or reports one in the mended shop.
+The exit code is 1 if it misses a bug, or reports one in the fixed shop.
 """
 
 import os
@@ -26,7 +26,7 @@ def explore(bug):
     )
     summary = re.search(r"= Klamm's explorer =+\n\S+ (.*\n(?:  .*\n)*)", result.stdout)
     is_right = "Smallest cause:" in result.stdout if bug else result.returncode == 0
-    print(f"{bug or 'the mended shop'}: {'as expected' if is_right else 'WRONG'}, {time.monotonic() - began:.0f} s")
+    print(f"{bug or 'the fixed shop'}: {'as expected' if is_right else 'WRONG'}, {time.monotonic() - began:.0f} s")
     print(f"  {summary[1]}" if summary and is_right else result.stdout + result.stderr, flush=True)
     return is_right
 
