@@ -37,7 +37,8 @@ def test_only_the_called_group_is_loaded(arguments: list[str], loaded: list[str]
         "from klamm.cli.app import main\n"
         "before = set(sys.modules)\n"
         "try:\n    main()\nexcept SystemExit as end:\n    assert not end.code\n"
-        "print(sorted(name.split('.')[-1] for name in set(sys.modules) - before if name.startswith('klamm.cli.')))\n"
+        "new = (name.split('.') for name in set(sys.modules) - before if name.startswith('klamm.cli.'))\n"
+        "print(sorted(parts[2] for parts in new if len(parts) == 3))\n"
     )
     done = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)
     assert done.stdout.splitlines()[-1] == str(loaded)

@@ -63,7 +63,7 @@ CHANGES: dict[str, list[tuple[Any, Any]]] = {
     "Change a decimal's scale": [(decimal(9, 2), decimal(9, 4)), (["null", decimal(9, 2)], [decimal(9, 4), "null"])],
     "Change the unit of a time": [(long("timestamp-millis"), long("timestamp-micros"))],
     "Add, remove or replace a logical type": [("long", long("time-micros")), (long("time-micros"), long("other"))],
-    "Add a field whose default is no symbol of its enum, or does not fit its `fixed`": [
+    "Add a field whose default is not a symbol of its enum, or does not fit its `fixed`": [
         (NONE, record(field(enum("A"), default="B"))),
         (NONE, record(field(fixed(2), default="B"))),
     ],
