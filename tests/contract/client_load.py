@@ -71,7 +71,7 @@ class Load:
         return [member for members in self.groups.values() for member in members]
 
     def wait_for_knowledge(self, brokers: int) -> None:
-        """Until every client knows of all brokers."""
+        """Waits until every client knows all brokers."""
         programs = (*self.producers, *self.members)
         self.cluster.wait_until(
             lambda: all(program.knows_brokers(brokers) for program in programs),
@@ -94,9 +94,9 @@ class Load:
         }
 
     def wait_for_progress(self) -> None:
-        """Until every producer has sent, and every group was given, that much more.
+        """Waits until every producer has sent, and every group has received, this many more records.
 
-        On a busy machine this may take long. None may stand still, however.
+        On a busy machine this may take long. However, none of them may stall.
         """
         goals = {name: count + PROGRESS_BETWEEN_STEPS for name, count in self.counts().items()}
         while behind := {name: count for name, count in self.counts().items() if count < goals[name]}:
@@ -126,7 +126,7 @@ class Load:
                     assert committed[partition] >= offset, f"{group}: a committed offset of {topic} went back"
 
     def _wait_for_all(self) -> None:
-        """Until every group was given every record that was acked."""
+        """Waits until every group has received every acknowledged record."""
         for (topic, group), members in self.groups.items():
             acked = {spot for producer in self.producers if producer.topic == topic for spot in producer.acked}
             self.cluster.wait_until(

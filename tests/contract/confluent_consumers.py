@@ -14,7 +14,7 @@ Partition = tuple[str, int]
 
 
 class PolledConsumer:
-    """A consumer that is polled until `close`. Attributes are replaced whole: they may be read by any thread."""
+    """A consumer that is polled until `close`. Attributes are replaced atomically, so any thread may read them."""
 
     def __init__(self, bootstrap_servers: str, group_id: str, topics: Sequence[str], **config: Any) -> None:
         settings = {
@@ -64,7 +64,7 @@ class PolledConsumer:
 
 
 def shared_out(consumers: Sequence[PolledConsumer], partitions: Sequence[Partition]) -> bool:
-    """Has each partition one owner, and nobody none or two more than another?"""
+    """True if each partition has one owner, and the members' shares are not empty and differ by at most one."""
     counts = [len(consumer.owned) for consumer in consumers]
     owned = sorted(one for consumer in consumers for one in consumer.owned)
     return owned == sorted(partitions) and max(counts) - min(counts) <= 1

@@ -18,11 +18,11 @@ FOREIGN_WARNINGS = (
     "ignore::pytest.PytestUnraisableExceptionWarning",
     "ignore:.*does not implement kafka.serializer:DeprecationWarning",
 )
-"""kafka-python leaves sockets to the garbage collector, and would rather not have the serializers of its tutorials."""
+"""kafka-python leaves sockets to the garbage collector, and warns about the serializers of its own tutorials."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Of the tests in this folder alone: pytest calls this with all of them."""
+    """Changes only the tests in this folder, although pytest passes all tests to this hook."""
     for item in items:
         if "contract" in item.path.parts:
             for warning in FOREIGN_WARNINGS:
@@ -31,7 +31,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(autouse=True, scope="module")
 def no_socket_is_left_to_other_tests() -> Iterator[None]:
-    """Collects here what would otherwise be found in the middle of a test that takes warnings for errors."""
+    """Collects garbage now, so that leaked sockets do not warn in a later test that treats warnings as errors."""
     yield
     gc.collect()
 

@@ -18,8 +18,9 @@ from kio.schema.errors import ErrorCode
 
 READ_SECONDS_MAX = 30.0
 NEVER_FENCED_ALIVE = {"broker.session.timeout.ms": "60000"}
-"""For controllers of tests that kill brokers. A dead broker is noticed by its broken connection. One that a busy
-machine only holds up keeps its partitions, so that clients meet no other faults than those of the test."""
+"""Controller settings for tests that kill brokers. A dead broker is still noticed by its broken connection. A broker
+that is only slow keeps its partitions, so clients see no faults except those of the test.
+"""
 _POLL_MS = 100
 _JOIN_MS = 10_000
 
@@ -33,7 +34,7 @@ def create_topic(servers: str, topic: str, partitions: int = 1, **config: str) -
 
 
 async def _wait_until_known(servers: str, topic: str) -> None:
-    """The broker that made it has it; the client under test may ask any other."""
+    """Waits until all brokers know the topic, because the client under test may ask any of them."""
     version = 12
     for server in servers.split(","):
         host, _, port = server.rpartition(":")
@@ -52,13 +53,12 @@ async def _wait_until_known(servers: str, topic: str) -> None:
 
 
 def poll_patiently(consumer: KafkaConsumer, max_records: int | None = None) -> dict[TopicPartition, list[Any]]:
-    """A short poll of kafka-python that three faults of its releases 3.0.12 and 3.0.13 do not bring to a stop.
+    """Polls kafka-python briefly, and works around three bugs of its releases 3.0.12 and 3.0.13.
 
-    A join that began because the metadata had changed, and is cut short by the end of a poll, is never looked at
-    again, whatever the broker answered: it is told to go on with it. A join that is answered between two polls is
-    thrown away and begun anew, for which all other members have to join again, too. If the machine is so busy that a
-    poll is over before it has looked, this never ends: so a join that has begun is waited for. And a wish for the
-    metadata of new topics is lost when it meets an answer that was under way: it is told to ask again.
+    First, a join that a metadata change started, and that the end of a poll interrupted, is never resumed, so this
+    resumes it. Second, a join that is answered between two polls is discarded and restarted, which makes all other
+    members join again. On a busy machine that never ends, so this waits for a join that has begun. Third, a request for
+    the metadata of new topics is lost if a response is already in flight, so this repeats it.
     """
     coordinator, metadata = consumer._coordinator, consumer._cluster
     if coordinator._join_task is not None:
@@ -72,7 +72,7 @@ def poll_patiently(consumer: KafkaConsumer, max_records: int | None = None) -> d
 
 
 def forget_committed(consumer: KafkaConsumer) -> None:
-    """Makes kafka-python ask anew what its group has committed; to be called at each assignment.
+    """Makes kafka-python fetch its group's committed offsets again. Call it at each assignment.
 
     Release 3.0.12 keeps an OffsetFetch for which a poll did not wait long enough, by its set of partitions and for
     ever: the next assignment of just these partitions begins with that answer, however old it is by then.

@@ -24,8 +24,9 @@ from klamm.proto.errors import KafkaError as KlammError
 PACE_SECONDS = 0.003
 STOP_SECONDS_MAX = 60.0
 KAFKA_PYTHON_METADATA_MS = 1_000
-"""kafka-python asks nobody but the brokers that it knows of, also when they are all gone. Who last asked while a single
-one was alive (the others were fenced, on a busy machine) hangs as soon as that one is killed: so it is to ask often."""
+"""kafka-python only asks the brokers in its last metadata. If that named a single live broker (the others were fenced
+on a busy machine), it hangs when that broker is killed. So it must refresh its metadata often.
+"""
 
 Spot = tuple[int, int]
 """Partition and offset."""
@@ -67,10 +68,10 @@ class Program(ABC):
 
     @abstractmethod
     def work(self) -> None:
-        """Until `_stopping` is set."""
+        """Works until `_stopping` is set."""
 
     def knows_brokers(self, count: int) -> bool:
-        """True if it will find the others when one of so many is killed."""
+        """True if it will find the others when one of this many brokers is killed."""
         return count > 0
 
 
@@ -82,7 +83,7 @@ class Producing(Program):
         self.topic = topic
         self.acked: dict[Spot, bytes] = {}
         self.acked_somewhere: set[bytes] = set()  # acked without an offset
-        self.doubtful: set[bytes] = set()  # given up: may be there or not
+        self.doubtful: set[bytes] = set()  # failed, so they may or may not be in the log
         self._next = 0
 
     @property

@@ -60,7 +60,7 @@ TOOLS = {
 NEED_THEIR_OWN_JVM = {"kafka-verifiable-producer"}
 """They print their result when the JVM ends."""
 
-# A tool lives for a second: what makes a long run faster only makes its start slower.
+# A tool lives for a second: optimizations for long runs would only slow its start.
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m")
 TRAINING = ("--bootstrap-server", "127.0.0.1:9", "--topic", "none", "--timeout-ms", "300")
 """A consumer that finds no broker and ends: it has loaded most of the classes that any tool needs."""
@@ -81,7 +81,7 @@ class KafkaTools:
     """Runs a tool by the name of its script in Kafka's bin folder."""
 
     def __init__(self) -> None:
-        """:raises NoKafkaToolsError: they cannot be had; the message is a reason to skip a test."""
+        """:raises NoKafkaToolsError: they are not available; the message is a reason to skip a test."""
         java = shutil.which("java")
         if java is None:
             raise NoKafkaToolsError("there is no Java")
@@ -152,7 +152,7 @@ def compiled(source: Path, class_path: str) -> str:
     if not classes.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as folder:
-            # A compiler that lives for seconds: what makes a long run faster only makes its start slower.
+            # A compiler that lives for seconds: optimizations for long runs would only slow its start.
             options = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-cp", class_path)
             subprocess.run([compiler, *options, "-d", f"{folder}/classes", source], timeout=60, check=True)
             with contextlib.suppress(OSError):  # another process was faster
@@ -163,7 +163,7 @@ def compiled(source: Path, class_path: str) -> str:
 def streams_jars() -> Path:
     """The folder with Kafka Streams and its dependencies, without RocksDB.
 
-    :raises NoKafkaToolsError: they cannot be had
+    :raises NoKafkaToolsError: they are not available
     """
     return _cached(CACHE / f"streams-{kafka_version()}", STREAMS / "pom.xml")
 
@@ -171,7 +171,7 @@ def streams_jars() -> Path:
 def connect_jars() -> Path:
     """The folder with all that a worker of Kafka Connect needs.
 
-    :raises NoKafkaToolsError: they cannot be had
+    :raises NoKafkaToolsError: they are not available
     """
     pom = POM.parent / "connect" / "pom.xml"
     return _cached(CACHE / f"connect-worker-{kafka_version(pom)}", pom)
@@ -180,7 +180,7 @@ def connect_jars() -> Path:
 def avro_jars() -> Path:
     """The folder with Apache Avro's Java library.
 
-    :raises NoKafkaToolsError: it cannot be had
+    :raises NoKafkaToolsError: it is not available
     """
     pom = POM.parent / "avro" / "pom.xml"
     return _cached(CACHE / f"avro-{zlib.crc32(pom.read_bytes()):08x}", pom)

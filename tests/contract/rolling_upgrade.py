@@ -1,6 +1,6 @@
 """A cluster of an earlier build becomes one of this build, node by node, and goes back, while every client works.
 
-At the end it becomes one of this build for good, and metadata.version is raised. Once, brokers and controllers share
+At the end it becomes one of this build permanently, and metadata.version is raised. Once, brokers and controllers share
 their processes, and once they do not.
 
     BEFORE=<commit> .venv/bin/pytest tests/contract/rolling_upgrade.py
@@ -88,7 +88,7 @@ def join_queue(cluster: LocalCluster) -> ShareConsumer:
 
 
 def raise_the_level(cluster: LocalCluster) -> None:
-    """Until then, whoever wants a share group is told what to do."""
+    """Until then, a client that wants a share group is told what to do."""
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("jobs", 1, 3)])
         if not has_share_groups(admin.describe_cluster().metadata_version):

@@ -106,7 +106,7 @@ class Stage:
     async def hand_over(self, topic: str) -> None:
         """Broker 1 takes over partition 0 from broker 2, which stays registered."""
         assert not self.cluster.reassign(topic, 0, [1]).error_code
-        self.cluster.say_whole(topic, 0, 1)
+        self.cluster.report_intact(topic, 0, 1)
         await self.broker.replay()
 
     def stored(self, topic: str) -> list[RecordBatchHeader]:

@@ -56,7 +56,7 @@ def produce(servers: str, topic: str, count: int) -> None:
 
 def test_a_topic_from_its_creation_to_its_end(admin: AdminClient, cluster: LocalCluster, name: str) -> None:
     done(admin.create_topics([NewTopic(name, 2, config={"retention.ms": "99999"})], operation_timeout=SECONDS_MAX))
-    wait_until_known_everywhere(cluster)  # the client asks now this broker, now that one
+    wait_until_known_everywhere(cluster)  # the client may ask a different broker each time
     with pytest.raises(KafkaException, match="already exists"):
         done(admin.create_topics([NewTopic(name, 2)]))
     done(admin.create_topics([NewTopic(name + "-not-made", 2)], validate_only=True))
@@ -130,7 +130,7 @@ def test_the_cluster_and_elections(admin: AdminClient, cluster: LocalCluster, na
     partition = TopicPartition(name, 0)
     [outcome] = admin.elect_leaders(ElectionType.PREFERRED, [partition]).result(SECONDS_MAX).values()
     assert outcome.name() == "ELECTION_NOT_NEEDED"
-    # Of all partitions those are told whose leader changes, or cannot: none of ours.
+    # The response names only partitions whose leader changes or cannot change, and none of ours does.
     everything = admin.elect_leaders(ElectionType.PREFERRED).result(SECONDS_MAX)
     assert name not in {each.topic for each in everything}
 
@@ -138,7 +138,7 @@ def test_the_cluster_and_elections(admin: AdminClient, cluster: LocalCluster, na
 def test_what_kafka_python_asks_of_logs_producers_and_controllers(
     kafka_python: KafkaAdminClient, cluster: LocalCluster, servers: str, name: str
 ) -> None:
-    produce(servers, name, 3)  # the topic comes to be when it is first used
+    produce(servers, name, 3)  # the topic is created on first use
     wait_until_known_everywhere(cluster)
     folders = [folder for broker in kafka_python.describe_log_dirs() for folder in broker["log_dirs"]]
     sizes = [

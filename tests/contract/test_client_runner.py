@@ -1,4 +1,4 @@
-"""Faults of kafka-python's that its callers here step around: shown, so that a release without them is noticed."""
+"""Reproduces the bugs of kafka-python that these tests work around, so that we notice when a release fixes them."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class Joins(Requests):
 
 
 @pytest.mark.parametrize(("timeout_ms", "joins"), [(0, 5), (10_000, 2)])
-def test_a_join_that_is_answered_between_two_polls_is_begun_anew(timeout_ms: float, joins: int) -> None:
+def test_a_join_that_is_answered_between_two_polls_is_restarted(timeout_ms: float, joins: int) -> None:
     made = Joins()
     coordinator = ConsumerCoordinator.__new__(ConsumerCoordinator)
     coordinator._manager = made

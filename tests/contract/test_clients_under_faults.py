@@ -37,7 +37,7 @@ def expect_bug(letter: str, library: str, seen: object, buggy: object) -> None:
     [described] = set(re.findall(rf"{library} (\d+\.\d+\.\d+)", PAGE.read_text(encoding="utf-8")))
     if seen != buggy and installed != described:
         pytest.skip(
-            f"{library} {installed} seems to have mended bug {letter}: the test saw {seen!r}, and {buggy!r} with "
+            f"{library} {installed} seems to have fixed bug {letter}: the test saw {seen!r}, and {buggy!r} with "
             f"{described}. Update {PAGE.name}."
         )
     assert seen == buggy, f"the kit no longer reproduces bug {letter} of {library} {installed}"

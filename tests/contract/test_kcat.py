@@ -46,7 +46,7 @@ def test_produce_and_consume(three_servers: str, name: str, codec: str) -> None:
 
 @pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd"])
 def test_batches_are_compressed(servers: str, name: str, codec: str) -> None:
-    """Older librdkafka sends them uncompressed, without a word, where Produce is not served from version 0 on."""
+    """Older librdkafka sends them uncompressed, silently, if Produce is not served from version 0 on."""
     create_topic(servers, name, 1)
     command = ["kcat", "-b", servers, "-P", "-t", name, "-z", codec, "-X", "debug=msg"]
     done = subprocess.run(command, input="value\n" * 500, capture_output=True, text=True, timeout=40, check=False)

@@ -131,7 +131,7 @@ def _start(folder: Path, provider: IdentityProvider, url: str) -> Iterator[Secur
 
 
 def _add_user(cluster: LocalCluster, tls: ssl.SSLContext) -> None:
-    """The first user has to be added behind the listener that only users may enter."""
+    """Adds the first user directly, because the listener accepts only existing users."""
     with observer_channel(cluster.layout.node("controller-1").address, cluster.layout.network) as channel:
         for mechanism in ScramMechanism:  # a request may name a user once
             credential = ScramCredential.of_password(USER, mechanism, PASSWORD, b"salt")

@@ -98,7 +98,7 @@ def test_t38_after_its_abort_a_producer_of_librdkafka_has_the_epoch_that_the_tim
     consumer.close()
 
 
-def test_t23_a_producer_of_librdkafka_that_was_replaced_stops_for_good(servers: str, name: str) -> None:
+def test_t23_a_producer_of_librdkafka_that_was_replaced_stops_permanently(servers: str, name: str) -> None:
     """Even if its successor has written nothing yet."""
     config = {"bootstrap.servers": servers, "transactional.id": name}
     producer, successor = Producer(config), Producer(config)

@@ -28,17 +28,17 @@ def entry(
     permission: Permission = Permission.ALLOW,
     pattern_type: PatternType = PatternType.LITERAL,
 ) -> AccessControlEntry:
-    """By default for who has not logged in, as the clients of tests."""
+    """Returns an ACL. By default it is for the anonymous user, which is what the clients of tests are."""
     return AccessControlEntry(resource_type, pattern_type, name, principal, "*", operation, permission)
 
 
 async def add(broker: OneBroker, *entries: AccessControlEntry) -> None:
-    """The broker knows them at once."""
+    """Adds ACLs, which the broker applies at once."""
     await _change(broker, Command(create_acls=CreateAclsCommand(entries=[each.to_message() for each in entries])))
 
 
 async def remove(broker: OneBroker, *entries: AccessControlEntry) -> None:
-    """Exactly these."""
+    """Removes exactly these ACLs."""
     filters = [
         AccessControlFilter(
             each.resource_type,

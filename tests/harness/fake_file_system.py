@@ -95,7 +95,7 @@ class FakeFileSystem:
         return {path: bytes(file.data) for path, file in self.files.items()}
 
     def overwrite(self, path: str, content: bytes | None) -> None:
-        """Gives a file another content behind the process's back, for good. None removes it: as after `rm`, a process
+        """Gives a file another content behind the process's back, durably. None removes it: as after `rm`, a process
         that has it open keeps the old one."""
         folder = _parent(path)
         if content is None:
@@ -111,7 +111,7 @@ class FakeFileSystem:
         file.data[:], file.durable, file.bad = content, content, None
 
     def lose_folder(self, path: str) -> None:
-        """Removes a folder with all that is in it, for good."""
+        """Removes a folder with all that is in it, durably."""
         self.folders = {each for each in self.folders if not (each + "/").startswith(path + "/")}
         self.files = {each: file for each, file in self.files.items() if not each.startswith(path + "/")}
         for folder in [each for each in self._durable_names if (each + "/").startswith(path + "/")]:

@@ -38,7 +38,7 @@ class Client:
         self.owned: frozenset[TopicPartition] = frozenset()
         self.member_id = ""
         self.epoch = -1
-        self.losses = 0  # how often it had to give up its partitions without a chance to commit
+        self.losses = 0  # how often it lost its partitions without a chance to commit
         self.task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -48,7 +48,7 @@ class Client:
         raise NotImplementedError
 
     async def kill(self) -> None:
-        """The process ends without a word."""
+        """Ends the process without leaving the group."""
         if self.task is not None:
             self.task.cancel()
             await asyncio.gather(self.task, return_exceptions=True)
@@ -176,7 +176,7 @@ class CooperativeClient(ClassicClient):
 
 
 class ConsumerClient(Client):
-    """A consumer of KIP-848. It takes and gives up partitions between two heartbeats."""
+    """A consumer of KIP-848. It takes and revokes partitions between two heartbeats."""
 
     ids = 0
 

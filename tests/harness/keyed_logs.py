@@ -87,8 +87,8 @@ def records(log: PartitionLog) -> list[Record]:
             header = check_batch(data, position)
             assert header.next_offset > offset
             offset = header.next_offset
-            whole = data[position : position + header.size_bytes]
-            found += [Record(r.offset, r.timestamp, r.key, r.value) for r in read_batch(whole)]
+            batch_bytes = data[position : position + header.size_bytes]
+            found += [Record(r.offset, r.timestamp, r.key, r.value) for r in read_batch(batch_bytes)]
     return [record for record in found if record.offset >= log.log_start_offset]
 
 

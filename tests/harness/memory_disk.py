@@ -97,7 +97,7 @@ class MemoryDisk:
         return {str(path): bytes(file.current) for path, file in self._files.items()}
 
     def overwrite(self, path: str, content: bytes | None) -> None:
-        """Gives a file another content behind the process's back, for good. None removes it."""
+        """Gives a file another content behind the process's back, durably. None removes it."""
         if content is None:
             del self._files[Path(path)]
             return

@@ -277,8 +277,8 @@ class MetadataCluster:
         response = self.run(alter_partition_reassignments=command).response
         return response.alter_partition_reassignments.partitions[0]
 
-    def say_whole(self, topic: str, number: int, sender: int, *, epochs_ago: int = 0) -> None:
-        """A replica says that its log is whole, so that a reassignment may remove others."""
+    def report_intact(self, topic: str, number: int, sender: int, *, epochs_ago: int = 0) -> None:
+        """A replica reports its log as intact, so that a reassignment may remove others."""
         partition = self.partition(topic, number)
         entry = pb.IntactReplica(
             topic_id=partition.topic_id.bytes, partition=number, partition_epoch=partition.partition_epoch - epochs_ago

@@ -44,7 +44,9 @@ class OneController:
         self.machine = MetadataStateMachine(log or MetadataLog())
         self.raft = FakeRaft(self.machine)
         self.probes: list[bool | None] = []
-        """What the next looks at a broker's port find: closed, open, or no answer at all. After them it is open."""
+        """The results of the next probes of a broker's port: closed, open, or no answer at all. After them
+        it is open.
+        """
         problems = Problems(clock, controller_id=0)
         self.recovery = UncleanRecovery(problems)
         self.sessions = SessionDriver(

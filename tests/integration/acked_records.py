@@ -20,7 +20,7 @@ class AckedRecords:
         self.values: dict[int, bytes] = {}
 
     def produce(self, count: int, *, size: int = 100, timeout_s: float = 30.0) -> list[int]:
-        """So many records, one batch each; returns their offsets once all are acked."""
+        """Produces this many records, each in its own batch, and returns their offsets once all are acknowledged."""
         topic, partition = self.topic_partition
         with Producer(bootstrap_servers=self._cluster.bootstrap_servers, acks="all", batch_size=0) as producer:
             values = [b"%d %s " % (len(self.values) + n, topic.encode()) for n in range(count)]
@@ -55,7 +55,7 @@ class AckedRecords:
 
 
 def isr_of(cluster: LocalCluster, topic: str, partition: int = 0) -> Sequence[int]:
-    """Who is in sync; nobody while nothing is known."""
+    """Returns the in-sync replicas, or none while the partition is unknown."""
     description = cluster.partition(topic, partition)
     return () if description is None else sorted(description.isr)
 

@@ -1,4 +1,4 @@
-"""Runs a node that is expected to give up by itself."""
+"""Runs a node that is expected to exit with an error."""
 
 from __future__ import annotations
 

@@ -213,13 +213,13 @@ def test_a_lost_file_is_noticed_by_both_commands(
         asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
     Archive(tmp_path).partition("filed", 0).files()[0].write_bytes(b"")
     write(servers, "filed", [b"third"])
-    shutil.copytree(tmp_path, unmended := tmp_path.with_name(f"{tmp_path.name}-unmended"))
+    shutil.copytree(tmp_path, unrepaired := tmp_path.with_name(f"{tmp_path.name}-unrepaired"))
     delete_records(cluster, "filed", 1)
     copied = asyncio.run(back_up(tmp_path, ["filed"], bootstrap_servers=servers))
     lost = f"filed-0: offsets 0 to 0 (file {0:020d}.log)"
     assert (copied.lost, copied.records) == ([lost], 1)
     admin.delete_topics(["filed"])
-    assert "has lost files of filed" in said_by("restore", str(unmended), "-t", "filed", servers=servers, exit_code=1)
+    assert "has lost files of filed" in said_by("restore", str(unrepaired), "-t", "filed", servers=servers, exit_code=1)
     assert lost in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
 
 

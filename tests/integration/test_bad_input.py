@@ -273,7 +273,7 @@ def test_record_count_that_lies_consistently_is_the_consumers_to_find(
     trusting_cluster: LocalCluster, cluster: LocalCluster, shared_topic: str, compression: int
 ) -> None:
     """If a broker does not validate records, five records announced and three sent pass it. Older versions never did.
-    A consumer must neither invent records nor drop the lie unsaid, and must be able to go on behind it.
+    A consumer must neither invent records nor hide the mismatch, and must be able to continue after the batch.
     """
     name = f"lies-{compression}"
     values = [bytes(200), bytes(200), bytes(200)]
@@ -293,8 +293,8 @@ def test_record_count_that_lies_consistently_is_the_consumers_to_find(
     with Consumer(bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
         consumer.assign([partition])
         assert _poll(consumer, 3) == [(0, b"a"), (1, b"b"), (2, b"c")]
-        # Announced 5, held 3: the batch goes on to be read, and refused, until the consumer is told to go on.
-        # Announced 2, held 3: what was announced is given; that there was more is said once.
+        # With 5 records announced and 3 present, the batch is refused again and again until the consumer seeks past it.
+        # With 2 announced and 3 present, the consumer returns 2, and reports the extra data once.
         for base_offset, next_offset, tries in ((3, 8, 2), (8, 10, 1)):
             given: list[tuple[int, bytes]] = []
             for _ in range(tries):
@@ -309,7 +309,7 @@ def test_record_count_that_lies_consistently_is_the_consumers_to_find(
 
 
 def _with_counts(batch: bytearray, records: int) -> bytes:
-    """Says so many records, in both places, and signs it."""
+    """Writes this record count into both header fields, and recomputes the CRC."""
     import struct
 
     from crc32c import crc32c
@@ -322,7 +322,7 @@ def _with_counts(batch: bytearray, records: int) -> bytes:
 
 
 def _poll(consumer: Consumer, wanted: int, found: list[tuple[int, bytes]] | None = None) -> list[tuple[int, bytes]]:
-    """So many records, or the consumer's error with those before it in `found`, within the deadline."""
+    """Polls until it has this many records. If the consumer raises an error, `found` has the records before it."""
     found = [] if found is None else found
     deadline = time.monotonic() + CALL_SECONDS
     while len(found) < wanted and time.monotonic() < deadline:

@@ -86,7 +86,7 @@ def _junk(random_source: random.Random) -> bytes:
 
 
 def _throw(host: str, port: int, data: bytes, *, read: bool) -> None:
-    """Sends, perhaps reads a little, and leaves without a word; the node may hang up at any moment."""
+    """Sends, perhaps reads a little, and disconnects; the node may hang up at any moment."""
     try:
         with socket.create_connection((host, port), timeout=CALL_SECONDS) as connection:
             connection.settimeout(0.05)
@@ -206,7 +206,7 @@ def _while_served(cluster: LocalCluster, seconds: float, check: Callable[[], Non
 
 def test_a_produce_stream_whose_answers_are_never_read(cluster: LocalCluster) -> None:
     """The broker stops reading such a client, by the transport's own flow control, and keeps a bounded rest."""
-    # The long topic names make every answer large: answers, not requests, are what the client leaves lying.
+    # The long topic names make every answer large: it is the answers that the client leaves unread.
     refused = lying_batch(crc=1, sign=False)
     partitions = [
         PartitionProduceRequest(topic=f"{number:x<200}", partition=0, current_leader_epoch=-1, records=refused)

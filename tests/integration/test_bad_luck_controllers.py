@@ -99,7 +99,7 @@ def _assert_follows(cluster: LocalCluster, name: str) -> None:
 
 
 def _start_and_fail(cluster: LocalCluster, name: str) -> str:
-    """Starts it; it must give up by itself, before the deadline, and say why in one line."""
+    """Starts it; it must exit, before the deadline, and say why in one line."""
     spec = cluster.layout.node(name)
     program = "klamm.deploy.node" if spec.is_combined else "klamm.controller"
     done = run_node(program, spec.config_path)
@@ -125,7 +125,7 @@ def _refusal(cluster: LocalCluster, name: str) -> str:
 
 
 def _used(data: bytes) -> int:
-    """How much of a file says something: a journal ends with room for more."""
+    """Returns how many bytes of a file are in use. A journal ends with preallocated space."""
     return scan_journal(bytes(data), Path(JOURNAL)).end if data.startswith(MAGIC) else len(data)
 
 
@@ -147,7 +147,7 @@ def _cut(share: float) -> Damage:
 
 
 def _zero(share: float) -> Damage:
-    """What a file system may make of a page that it lost."""
+    """Fills a part with zeros, as a file system may do with a page that it lost."""
 
     def zero(data: bytearray) -> bytes:
         used = _used(data)

@@ -71,7 +71,7 @@ def _segment(cluster: LocalCluster, broker: int, records: AckedRecords) -> Path:
     return min(_folder(cluster, broker, records).glob("*.log"))
 
 
-def _whole(path: Path) -> list[int]:
+def _intact_offsets(path: Path) -> list[int]:
     """The offsets in a segment file, each batch checked."""
     return served_offsets(path.read_bytes())
 
@@ -96,8 +96,8 @@ def test_rule_27_no_room_in_the_file_moves_the_leadership(cluster: LocalCluster,
         wait_for_isr(cluster, topic, [broker for broker in BROKERS if broker != leader])
         assert cluster.pid_of(leader) == pid, "the process lives: it has other partitions"
         assert _segment(cluster, leader, records).stat().st_size <= size + 25_000
-        # Nothing that the full disk refused is in its log, and what is there is whole.
-        assert _whole(_segment(cluster, leader, records))
+        # Nothing that the full disk refused is in its log, and what is there is intact.
+        assert _intact_offsets(_segment(cluster, leader, records))
         records.assert_all_there()
     finally:
         resource.prlimit(pid, resource.RLIMIT_FSIZE, limits)
@@ -258,7 +258,7 @@ def test_rule_39_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
     records.produce(30, size=1_000)
     wait_for_isr(cluster, topic, BROKERS)
     paths = [_segment(cluster, broker, records) for broker in BROKERS]
-    whole = _whole(paths[0])
+    offsets = _intact_offsets(paths[0])
     (offset,) = {_flip(path, "head") for path in paths}
 
     def klamm(*words: str) -> str:
@@ -271,7 +271,7 @@ def test_rule_39_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
     with Consumer(bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
         consumer.assign([records.topic_partition])
         first = next(iter(consumer))
-    assert offset < first.offset <= whole[-1]
+    assert offset < first.offset <= offsets[-1]
 
 
 def _assert_healed(cluster: LocalCluster, records: AckedRecords, victim: int, offset: int) -> None:
@@ -292,4 +292,4 @@ def _assert_healed(cluster: LocalCluster, records: AckedRecords, victim: int, of
     wait_for_isr(cluster, topic, BROKERS)
     paths = [_segment(cluster, broker, records) for broker in BROKERS]
     assert len({path.read_bytes() for path in paths}) == 1, "replicas differ"
-    assert offset in _whole(paths[0])
+    assert offset in _intact_offsets(paths[0])

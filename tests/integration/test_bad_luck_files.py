@@ -185,7 +185,7 @@ def test_rule_24_a_folder_without_its_topic_id_gets_it_back(cluster: LocalCluste
 
 
 def _run(config: Path) -> subprocess.CompletedProcess[str]:
-    """A broker that is expected to give up by itself."""
+    """A broker that is expected to exit with an error."""
     return run_node("klamm.broker", config)
 
 

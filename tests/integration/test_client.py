@@ -28,7 +28,7 @@ def test_rule_3_17_faults_under_load() -> None:
                     _wait_for_progress(sent)
                     fault(cluster)
                     _wait_for_progress(sent)
-                    cluster.wait_until(lambda: _is_whole(cluster), timeout_s=30)
+                    cluster.wait_until(lambda: _is_in_sync(cluster), timeout_s=30)
             finally:
                 stop.set()
                 load.join()
@@ -77,7 +77,7 @@ def _pause_leader(cluster: LocalCluster) -> None:
         cluster.resume(leader)
 
 
-def _is_whole(cluster: LocalCluster) -> bool:
+def _is_in_sync(cluster: LocalCluster) -> bool:
     found = [cluster.partition("orders", partition) for partition in range(PARTITIONS)]
     return all(partition is not None and len(partition.isr) == 3 for partition in found)
 

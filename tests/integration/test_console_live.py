@@ -106,7 +106,7 @@ def test_the_command_shows_the_cluster_of_its_folder(cluster: StandingCluster) -
 
 
 def test_nodes_of_other_clusters_cannot_be_touched() -> None:
-    """Also not by somebody who logs in to a cluster on this machine, since he has no such nodes."""
+    """This also holds for a visitor who logs in to a cluster on this machine."""
 
     async def main() -> None:
         visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)

@@ -38,8 +38,9 @@ PATIENCE_MS = 30_000
 async def brokers(
     quorum: ControllerProcesses, count: int, interval_ms: int = 500
 ) -> AsyncIterator[list[PartitionlessBroker]]:
-    """Some brokers, unfenced, and each has seen that all are: who waits for one to be fenced must not take the state
-    of a broker that has just registered for it."""
+    """Starts some brokers, and waits until each has seen all of them unfenced. Otherwise a test that waits for one to
+    be fenced could mistake a broker that has just registered for a fenced one.
+    """
     started = [
         PartitionlessBroker(broker_id, quorum.addresses, interval_ms=interval_ms) for broker_id in range(1, count + 1)
     ]
@@ -177,7 +178,7 @@ def test_rule_11_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: P
         asyncio.run(main(quorum))
 
 
-def test_rule_11_an_unregistered_broker_registers_anew_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
+def test_rule_11_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 2, interval_ms=100) as (first, second):
             old = first.lifecycle.broker_epoch
@@ -224,7 +225,7 @@ def test_rule_26_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_pat
             for broker in started:
                 assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
             assert await started[0].lifecycle.controlled_shutdown(PATIENCE_MS)
-            # What was committed before it said go is before this.
+            # Everything that was committed before the controller's go-ahead comes before this.
             response = await started[1].create_topic("after")
             assert await started[1].follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
             for partition in started[1].topic("t").partitions:

@@ -34,5 +34,5 @@ def test_a_record_that_is_larger_than_any_grpc_request(tmp_path: Path) -> None:
         with closing(confluent_kafka.Consumer(settings)) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("large", 0, 0)])
             record = consumer.poll(60)
-            is_whole = record is not None and record.value() == value  # pytest would take long to show a difference
-            assert is_whole
+            is_intact = record is not None and record.value() == value  # pytest would take long to show a difference
+            assert is_intact

@@ -46,7 +46,7 @@ def _consume(cluster: LocalCluster, first: int, last: int) -> list[bytes]:
         return values
 
 
-def _is_whole(cluster: LocalCluster) -> bool:
+def _is_in_sync(cluster: LocalCluster) -> bool:
     partition = cluster.partition(TOPIC)
     return partition is not None and len(partition.isr) == 3
 
@@ -74,7 +74,7 @@ def test_leader_is_killed_and_comes_back(cluster: LocalCluster) -> None:
     assert _consume(cluster, before[0], after[0]) == [b"1", b"2", b"3"]
     assert cluster.leader_of(TOPIC) not in (leader, None)
     cluster.start_node(leader)
-    cluster.wait_until(lambda: _is_whole(cluster), what="a full ISR")
+    cluster.wait_until(lambda: _is_in_sync(cluster), what="a full ISR")
 
 
 def test_leader_is_paused_and_resumed(cluster: LocalCluster) -> None:
@@ -83,7 +83,7 @@ def test_leader_is_paused_and_resumed(cluster: LocalCluster) -> None:
     (offset,) = _produce(cluster, b"while it was paused")
     cluster.wait_until(lambda: cluster.leader_of(TOPIC) not in (leader, None), what="another leader")
     cluster.resume(leader)
-    cluster.wait_until(lambda: _is_whole(cluster), what="a full ISR")
+    cluster.wait_until(lambda: _is_in_sync(cluster), what="a full ISR")
     assert _consume(cluster, offset, offset) == [b"while it was paused"]
 
 
@@ -106,7 +106,7 @@ def test_rule_26_restart_of_a_broker_fails_no_write(cluster: LocalCluster) -> No
         offsets = [future.get(timeout=20).offset for future in futures]
     assert offsets == list(range(offsets[0], offsets[0] + 200))
     assert _consume(cluster, offsets[0], offsets[-1]) == [b"%d" % number for number in range(200)]
-    cluster.wait_until(lambda: _is_whole(cluster), what="a full ISR")
+    cluster.wait_until(lambda: _is_in_sync(cluster), what="a full ISR")
 
 
 def test_kept_data_is_there_again_after_stop_and_start(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""`klamm up --secure`: how to log in is said and lies in files, and the other commands log in by themselves."""
+"""`klamm up --secure` prints how to log in and writes the settings to files. Other commands log in automatically."""
 
 from __future__ import annotations
 

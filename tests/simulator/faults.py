@@ -281,7 +281,7 @@ def turn_back(world: ClusterWorld, _: Random) -> None:
         return
     world.transcript.note(f"turn_back {victim.name}")
     for client in world.clients():
-        world.network.mend(((client.host, victim.host), (victim.host, client.host)))
+        world.network.reconnect(((client.host, victim.host), (victim.host, client.host)))
         for other in world.brokers.values():
             if other is not victim:
                 world.network.cut(client.host, other.host)
@@ -364,10 +364,10 @@ def reset(world: ClusterWorld, random: Random) -> None:
         world.network.reset(end)
 
 
-def mend(world: ClusterWorld, _: Random) -> None:
-    world.transcript.note("mend")
+def reconnect(world: ClusterWorld, _: Random) -> None:
+    world.transcript.note("reconnect")
     world.network.slow_hosts.clear()
-    world.network.mend()
+    world.network.reconnect()
 
 
 # --- disks and clocks ----------------------------------------------------------------------------------------
@@ -602,7 +602,17 @@ FAULTS: Final[dict[str, Inject]] = {
         *(cut_client, strand, strand_clients, strand_controllers, cut_brokers, reset_clients),
         *(power_broker, power_controller, power_all, cut, cut_one_way, isolate, cut_controllers, ring, slow, reset),
         *(stop_and_power, leave_behind, turn_back),
-        *(mend, disk_write_fails, disk_sync_fails, disk_full, disk_heals, bit_flip, clock_jump, reassign, preferred),
+        *(
+            reconnect,
+            disk_write_fails,
+            disk_sync_fails,
+            disk_full,
+            disk_heals,
+            bit_flip,
+            clock_jump,
+            reassign,
+            preferred,
+        ),
         *(min_isr, retention, compaction, add_partitions, add_broker, create_topic, delete_topic, calm),
         *(uneven, cut_one_follower, delete_records, disks_full, forbid, permit, throttle, unthrottle),
         move_to_disk,
@@ -614,7 +624,7 @@ FAULTS: Final[dict[str, Inject]] = {
 async def heal(world: ClusterWorld) -> None:
     """Undoes all faults, and starts every stopped node until it stays up."""
     world.transcript.note("heal")
-    mend(world, Random(0))
+    reconnect(world, Random(0))
     disk_heals(world, Random(0))
     resume(world, Random(0))
     for client in world.clients():

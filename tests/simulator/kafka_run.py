@@ -48,11 +48,11 @@ def run_kafka_clients(seed: int, kinds: Sequence[str], *, crashes: int = 0) -> C
     plan = replace(draw(seed), brokers=3, topics=_TOPICS, faults=faults, delays_ms=(0.2, 0.5, 5.0))
 
     async def main(world: ClusterWorld) -> ClusterWorld:
-        whole = Run(world, plan)
-        workload = whole.workload = KafkaWorkload(world, plan.workload)
+        simulation = Run(world, plan)
+        workload = simulation.workload = KafkaWorkload(world, plan.workload)
         for crash in range(crashes):
             world.loop.call_later(2.0 + crash, workload.crash, random)
-        await whole.go()
+        await simulation.go()
         return world
 
     return simulate(seed, main, brokers=plan.brokers)

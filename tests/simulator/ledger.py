@@ -29,7 +29,7 @@ class Send:
     place: Place
     value: bytes | None  # None: a tombstone; all others are unique in the run
     key: bytes | None
-    strong: bool  # idempotent and acks=all: an acked record must be there exactly once, for good
+    strong: bool  # idempotent and acks=all: an acked record must be there exactly once, permanently
     sent_s: float
     incarnation: int = 0  # how many earlier topics had this name
     acked_s: float | None = None

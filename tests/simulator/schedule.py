@@ -25,8 +25,8 @@ PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
         "slow",
         "reset",
         "left_behind",
-        "mend",
-        "mend",
+        "reconnect",
+        "reconnect",
         "calm",
     ),
     "pauses": ("pause_broker", "pause_controller", "pause_broker", "resume", "resume", "crash_client", "restart"),
@@ -39,7 +39,7 @@ PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
         "add_client",
         "stale_members",
         "second_sync",
-        "mend",
+        "reconnect",
     ),
     "power": (
         "power_broker",
@@ -62,10 +62,10 @@ PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
         "stale_isr",
     ),
     "topics": ("delete_topic", "create_topic", "retention", "compaction", "kill_broker", "restart", "stalled"),
-    "unclean": ("forsaken", "compaction", "unclean", "kill_broker", "restart", "cut", "mend"),
+    "unclean": ("forsaken", "compaction", "unclean", "kill_broker", "restart", "cut", "reconnect"),
     "disks": ("disk_write_fails", "disk_sync_fails", "disk_full", "disk_heals", "restart", "kill_broker", "bit_flip"),
-    "backlog": ("one_slow", "one_slow", "reset", "crash_client", "kill_broker", "restart", "mend", "calm"),
-    "clocks": ("clock_jump", "clock_jump", "kill_broker", "restart", "cut", "mend", "calm"),
+    "backlog": ("one_slow", "one_slow", "reset", "crash_client", "kill_broker", "restart", "reconnect", "calm"),
+    "clocks": ("clock_jump", "clock_jump", "kill_broker", "restart", "cut", "reconnect", "calm"),
 }
 SCRIPTS: Final[Mapping[str, tuple[tuple[int, str], ...]]] = {
     # Faults that only matter in this sequence, each with its delay in ms after the one before.
@@ -73,21 +73,22 @@ SCRIPTS: Final[Mapping[str, tuple[tuple[int, str], ...]]] = {
     "deposed": ((0, "strand_controllers"), (200, "pause_active"), (1_400, "kill_active"), (150, "restart"),
                 (1_250, "calm")),
     # Clients return to a leader that was replaced long ago and does not know it.
-    "left_behind": ((0, "leave_behind"), (2_750, "turn_back"), (2_000, "mend"), (150, "calm")),
+    "left_behind": ((0, "leave_behind"), (2_750, "turn_back"), (2_000, "reconnect"), (150, "calm")),
     # Requests of one generation of a group arrive in the next one.
     # The leader of a group sends its assignment again before the first one is committed.
     "second_sync": ((0, "add_client"), (400, "cut_brokers"), (300, "reset_clients"), (300, "reset_clients"),
-                    (300, "reset_clients"), (200, "mend"), (300, "calm")),
+                    (300, "reset_clients"), (200, "reconnect"), (300, "calm")),
     # Leaders have many uncommitted records while retention and compaction run.
-    "stalled": ((0, "retention_tight"), (200, "cut_brokers"), (850, "mend"), (150, "calm")),
+    "stalled": ((0, "retention_tight"), (200, "cut_brokers"), (850, "reconnect"), (150, "calm")),
     # The only member of the ISR is killed, and another replica leads without its records.
-    "forsaken": ((0, "min_isr_one"), (50, "cut_leader_off"), (1_250, "kill_leader"), (0, "mend"),
+    "forsaken": ((0, "min_isr_one"), (50, "cut_leader_off"), (1_250, "kill_leader"), (0, "reconnect"),
                  (1_100, "unclean"), (250, "restart"), (500, "calm")),
     # A leader's ISR change is in flight while the controllers change the partition.
     "stale_isr": ((0, "slow_leader"), (50, "cut_leader_off"), (250, "reassign"), (200, "reassign"), (200, "reassign"),
-                  (0, "mend")),
+                  (0, "reconnect")),
     # Answers arrive out of order, and then not at all: one partition's follower is cut off, the other's is not.
-    "one_slow": ((0, "uneven"), (500, "cut_one_follower"), (150, "reset_clients"), (100, "reset_clients"), (50, "mend"),
+    "one_slow": ((0, "uneven"), (500, "cut_one_follower"), (150, "reset_clients"), (100, "reset_clients"),
+                 (50, "reconnect"),
                  (150, "calm")),
     "stale_members": ((0, "add_client"), (700, "strand_clients"), (0, "add_client"), (1_000, "strand"),
                       (500, "add_client"), (1_500, "calm")),
@@ -121,19 +122,19 @@ DELETING: Final = 0.3
 deletions were added.
 """
 FULL: Final = 0.15
-"""The share of runs in which all disks are full at the same time, drawn by itself like the deletions."""
+"""The share of runs in which all disks are full at the same time, drawn independently like the deletions."""
 RIGHTS: Final = 0.2
-"""The share of runs with an authorizer, in which rights are taken away and given back, drawn by itself, too."""
+"""The share of runs with an authorizer, in which rights are taken away and given back, also drawn independently."""
 THROTTLED: Final = 0.15
-"""The share of runs in which replicas are copied with a throttle, drawn by itself, too."""
+"""The share of runs in which replicas are copied with a throttle, also drawn independently."""
 HANDING_OVER: Final = 0.2
-"""The share of runs in which the active controller hands over, drawn by itself, too."""
+"""The share of runs in which the active controller hands over, also drawn independently."""
 LASTING: Final = 0.04
 """The share of runs whose last faults stay for `LASTING_MS`, so that the healthy nodes must make progress without the
 others. Such a run costs twice as much."""
 LASTING_MS: Final = 10_000
 DAMAGED: Final = 0.4
-"""The share of runs with damage (`damage/scripts.py`), drawn by itself, too."""
+"""The share of runs with damage (`damage/scripts.py`), also drawn independently."""
 TWO_DISKS: Final = 0.2
 """The share of the runs without damage in which brokers have two log directories."""
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)

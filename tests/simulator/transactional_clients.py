@@ -63,7 +63,7 @@ class Writer:
 
 
 async def transactional_producer(world: ClusterWorld, name: str, stop: asyncio.Event) -> None:
-    """The SDK's producer. It is closed for good when another one has taken over its transactional id."""
+    """The SDK's producer. It is closed, and not replaced, when another one has taken over its transactional id."""
     writer = Writer(world, name)
     while not stop.is_set():
         producer = AsyncProducer(

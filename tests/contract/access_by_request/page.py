@@ -74,7 +74,7 @@ def page(text: str, over_kafka: Outcomes, over_grpc: Outcomes, of_kafka: Outcome
     """
     different = differences(over_kafka, of_kafka)
     if {each.row.name for each in different} != REASONS.keys():
-        raise ValueError(f"mend or explain in REASONS what differs from Apache Kafka: {different}")
+        raise ValueError(f"fix, or explain in REASONS, what differs from Apache Kafka: {different}")
     parts = {
         "kafka": _table("API", KAFKA_REQUESTS, over_kafka),
         "grpc": _table("method", CALLS, over_grpc),

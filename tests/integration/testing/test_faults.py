@@ -1,4 +1,4 @@
-"""Faults aimed at the requests of real Kafka clients, on the cluster that the fixture `klamm` shares."""
+"""Faults injected into the requests of real Kafka clients, on the cluster that the fixture `klamm` shares."""
 
 from __future__ import annotations
 

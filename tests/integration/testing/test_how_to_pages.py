@@ -15,7 +15,7 @@ from klamm.testing import DeliveryError, Kit
 
 pytestmark = pytest.mark.integration
 
-WHOLE_TESTS = {
+COMPLETE_TESTS = {
     "seed": sample("testing-seed"),
     "broker": sample("testing-broker"),
     "hold": sample("faults-hold"),
@@ -31,7 +31,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("code", WHOLE_TESTS.values(), ids=WHOLE_TESTS)
+@pytest.mark.parametrize("code", COMPLETE_TESTS.values(), ids=COMPLETE_TESTS)
 def test_a_test_of_the_pages_passes(klamm: Kit, code: str) -> None:
     names: dict[str, Any] = {}
     exec(code, names)

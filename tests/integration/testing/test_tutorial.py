@@ -1,4 +1,4 @@
-"""Follows docs/tutorials/test-a-service.md: each test fails as the page shows, until the page's change mends the
+"""Follows docs/tutorials/test-a-service.md: each test fails as the page shows, until the page's change fixes the
 service.
 """
 
@@ -23,7 +23,7 @@ def apply(diff: str, file: Path) -> None:
     file.write_text(text, encoding="utf-8")
 
 
-def test_each_duplicate_is_found_and_mended(tmp_path: Path) -> None:
+def test_each_duplicate_is_found_and_fixed(tmp_path: Path) -> None:
     write_files(tmp_path, sample("tutorial-service"), sample("tutorial-first-test"), sample("tutorial-lost-response"))
     output = run_pytest(tmp_path, "1 failed, 1 passed")
     assert_shows(output, sample("tutorial-lost-response-output"))

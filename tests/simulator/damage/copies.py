@@ -1,7 +1,7 @@
-"""Which records were committed, and which disks have whole copies of them.
+"""Which records were committed, and which disks have intact copies of them.
 
 This is the simulator's own bookkeeping: it reads the bytes on the disks, and believes no index, checkpoint or report of
-a broker. A batch is whole if its CRC is right and a leader has appended its records at these offsets in this epoch.
+a broker. A batch is intact if its CRC is right and a leader has appended its records at these offsets in this epoch.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Record(NamedTuple):
 class Scan(NamedTuple):
     """What is in one file."""
 
-    batches: tuple[tuple[RecordBatchHeader, bytes], ...]  # the whole ones
+    batches: tuple[tuple[RecordBatchHeader, bytes], ...]  # the intact ones
     records: frozenset[Record]
     garbage_before: tuple[int | None, ...]  # for each stretch of other bytes, the next offset; None: the file ends
 
@@ -136,14 +136,14 @@ class PartitionRecords:
         return found
 
     def scan(self, content: bytes) -> Scan:
-        """Finds all whole batches in a file, also those behind damage."""
+        """Finds all intact batches in a file, also those behind damage."""
         found = self._scans.get(content)
         if found is None:
             found = self._scans[content] = self._scan(content)
         return found
 
     def accounted_for(self, files: Mapping[str, bytes], name: str) -> set[int]:
-        """The committed offsets for which a broker's segments have a whole batch, or show a gap of compaction."""
+        """The committed offsets for which a broker's segments have an intact batch, or show a gap of compaction."""
         offsets: set[int] = set()
         for path in segments_of(files, name):
             scan, after = self.scan(files[path]), int(path[-24:-4])
@@ -158,23 +158,23 @@ class PartitionRecords:
         batches: list[tuple[RecordBatchHeader, bytes]] = []
         records: list[Record] = []
         garbage_before: list[int | None] = []
-        position = whole_to = 0
+        position = intact_to = 0
         while position + HEADER_SIZE <= len(content):
-            header = self._whole_at(content, position)
+            header = self._intact_at(content, position)
             if header is None:
                 position += 1
                 continue
-            if position > whole_to:
+            if position > intact_to:
                 garbage_before.append(header.base_offset)
             batch = content[position : position + header.size_bytes]
             batches.append((header, batch))
             records += self.records_in(batch)
-            position = whole_to = position + header.size_bytes
-        if whole_to < len(content):
+            position = intact_to = position + header.size_bytes
+        if intact_to < len(content):
             garbage_before.append(None)
         return Scan(tuple(batches), frozenset(records), tuple(garbage_before))
 
-    def _whole_at(self, content: bytes, position: int) -> RecordBatchHeader | None:
+    def _intact_at(self, content: bytes, position: int) -> RecordBatchHeader | None:
         if content[position + _MAGIC_POSITION] != 2:
             return None
         try:
@@ -217,7 +217,7 @@ class Copies:
             known.appended.update(known.records_in(batch))
 
     def in_files(self, partition: TopicIdPartition, contents: Iterable[bytes]) -> set[Record]:
-        """The records of which these files have whole copies."""
+        """The records of which these files have intact copies."""
         return set().union(*(self.of(partition).scan(content).records for content in contents))
 
 

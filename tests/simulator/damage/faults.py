@@ -144,7 +144,7 @@ def damage_segment(world: ClusterWorld, random: Random) -> None:
 
 
 def damage_file(world: ClusterWorld, random: Random) -> None:
-    """Damages a file of a broker that is no segment."""
+    """Damages a file of a broker other than a segment."""
     _on_a_broker(
         world, random, lambda _, path: not is_segment(path), lambda node, path: _damage(world, node, path, random)
     )
@@ -205,8 +205,8 @@ def restore_controller(world: ClusterWorld, random: Random) -> None:
     node = world.damage.controller or _victim(world.controllers.values(), random)
     old = world.damage.old_copies.get(node.name)
     if old:
-        is_whole = not node.running and random.random() < 0.5
-        world.damage.restore(node, CONTROLLER_FOLDER if is_whole else _any_kind(sorted(old), random))
+        is_entire_folder = not node.running and random.random() < 0.5
+        world.damage.restore(node, CONTROLLER_FOLDER if is_entire_folder else _any_kind(sorted(old), random))
 
 
 # --- clocks, absences and the network ------------------------------------------------------------------------

@@ -1,6 +1,6 @@
 """Damages the files of brokers and controllers, and keeps the premise of the promise (rule 45) while it does.
 
-The premise: another replica has a whole copy of each record that is destroyed, and only one controller has a damaged
+The premise: another replica has an intact copy of each record that is destroyed, and only one controller has a damaged
 folder at a time. Each method returns False, and does nothing, if the premise would no longer hold.
 """
 
@@ -41,7 +41,7 @@ class Injector:
         self.copies: Final = Copies()
         self.image = MetadataImage.empty()  # the oracles keep it current
         self.controller: ControllerNode | None = None
-        """The controller with a damaged folder, until the operator has seen it whole again."""
+        """The controller with a damaged folder, until the operator has seen it intact again."""
         self.controller_process: Process | None = None  # the last one before the damage: it has not read it
         self.old_copies: dict[str, Files] = {}  # by the name of the node
         self.controller_when_copied: ControllerNode | None = None  # its old copy may be damaged too
@@ -152,7 +152,7 @@ class Injector:
         return False
 
     def held(self, node: BrokerNode, name: str, state: PartitionImage) -> set[Record]:
-        """The records of which a broker has whole copies in its log."""
+        """The records of which a broker has intact copies in its log."""
         files = node.disk.files
         contents = (bytes(files[path].data) for path in segments_of(files, name))
         return self.copies.in_files(state.topic_id_partition, contents)
@@ -167,7 +167,7 @@ class Injector:
     def _spares_last_copies(self, node: BrokerNode, changes: Changes) -> bool:
         """Records that are not committed count too: a leader may know of this copy, and commit them in a moment.
 
-        In a compacted log, some replica must also account for each offset, by its record or by a gap between whole
+        In a compacted log, some replica must also account for each offset, by its record or by a gap between intact
         batches: after the damage, no broker could know that it held nothing of value.
         """
         before = node.disk.contents()

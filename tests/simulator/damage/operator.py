@@ -70,7 +70,7 @@ class Operator:
             if self._is_healed:
                 node.start()
         elif node.process is not damage.controller_process and self._has_caught_up(node):
-            self._world.transcript.note(f"whole {node.name}")
+            self._world.transcript.note(f"intact {node.name}")
             damage.controller = None
 
     def _has_caught_up(self, node: ControllerNode) -> bool:

@@ -81,13 +81,13 @@ def _clocks(random: Random) -> list[Step]:
 
 def _absence(random: Random) -> list[Step]:
     """A replica is away while tombstones and markers are written, and for longer than delete.retention.ms after."""
-    leave, back = random.choice((("halt_broker", "start_all"), ("isolate_broker", "mend")))
+    leave, back = random.choice((("halt_broker", "start_all"), ("isolate_broker", "reconnect")))
     return [(0, "churn"), (random.choice((350, 500)), leave), (3_700, back), (random.choice((300, 700)), "preferred")]
 
 
 def _followers(random: Random) -> list[Step]:
     """Now and then for so long that the leader must give way (rule 38)."""
-    return [(0, "cut_followers_off"), (random.choice((800, 800, 2_000, 2_000, 3_500, 3_500, 15_000)), "mend")]
+    return [(0, "cut_followers_off"), (random.choice((800, 800, 2_000, 2_000, 3_500, 3_500, 15_000)), "reconnect")]
 
 
 def _quorum(random: Random) -> list[Step]:

@@ -190,7 +190,7 @@ class Network:
         self._cut.add((source, target))
         self.loop.call_at(self.loop.time() + KEEPALIVE_S, self._give_up, source, target)
 
-    def mend(self, ways: Iterable[tuple[str, str]] | None = None) -> None:
+    def reconnect(self, ways: Iterable[tuple[str, str]] | None = None) -> None:
         """Opens these directions again; None: all."""
         self._cut.difference_update(tuple(self._cut) if ways is None else ways)
         for end in list(self._ends):

@@ -12,7 +12,7 @@ MUTANTS: Final = (
     Mutant(
         "recovery_cuts_at_damage",
         "A start cuts the log at the first damaged batch, whatever follows it, and keeps no copy.",
-        "The batches after it may be the last whole copies of their records.",
+        "The batches after it may be the last intact copies of their records.",
         (40, 45),
         (
             rewrite(

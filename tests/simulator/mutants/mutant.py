@@ -63,7 +63,7 @@ class Rewrite:
                 raise ValueError(f"{self}: {before!r} is there {source.count(before)} times, and not once")
             source = source.replace(before, after)
         if "super()" in source:
-            raise ValueError(f"{self}: a function that calls super() cannot be made anew outside of its class")
+            raise ValueError(f"{self}: a function that calls super() cannot be recompiled outside of its class")
         return _compiled(source, function, self.owner, self.name)
 
     def __str__(self) -> str:

@@ -37,7 +37,7 @@ from simulator.oracles.liveness import what_is_missing
 from simulator.oracles.log_oracle import LogOracle
 from simulator.oracles.metadata_oracle import MetadataOracle
 from simulator.oracles.progress import ProgressOracle
-from simulator.oracles.promise_oracle import PromiseOracle, WholeLog
+from simulator.oracles.promise_oracle import LogContents, PromiseOracle
 from simulator.oracles.quorum_oracle import QuorumOracle
 from simulator.oracles.raft_oracle import RaftOracle
 from simulator.oracles.replica_logs import ReplicaLog, ReplicaLogs
@@ -50,10 +50,10 @@ from simulator.oracles.sight import (
     leader_view,
     offsets_by_key,
     raft_view,
+    read_log,
     records_on_disk,
     replicas,
     serving_server,
-    whole_log,
 )
 from simulator.oracles.transactions.cluster import ClusterTransactions
 from simulator.oracles.transactions.log_view import Fate
@@ -200,7 +200,7 @@ class Oracles:
     def _finish_partition(self, name: str, state: PartitionImage) -> None:
         partition = state.topic_id_partition
         compacted = partition in self.logs.compacted
-        logs = [self._whole_log(self.world.brokers[broker_id], partition) for broker_id in state.replicas]
+        logs = [self._read_log(self.world.brokers[broker_id], partition) for broker_id in state.replicas]
         found = [log for log in logs if log is not None]
         if not found:
             return
@@ -241,12 +241,12 @@ class Oracles:
             f"{name}-{state.partition}", leaders, sends, polls, compacted=compacted, maybe_deleted=unknown
         )
 
-    def _whole_log(self, node: BrokerNode, partition: TopicIdPartition) -> WholeLog | None:
+    def _read_log(self, node: BrokerNode, partition: TopicIdPartition) -> LogContents | None:
         replica = next((each for each in replicas(node) if each.topic_id_partition == partition), None)
         if replica is None or (node.broker_id, partition) in self.decay:
             return None  # no CRC covers a batch's base offset, so its records could seem to be elsewhere
         try:
-            return whole_log(node, replica)
+            return read_log(node, replica)
         except CorruptRecordError as error:
             self.findings.report(18, f"the log of {replica} on {node.name} is damaged: {error}")
             return None
@@ -520,7 +520,7 @@ class Oracles:
             if record.fate is Fate.COMMITTED:
                 later.setdefault(record.key, []).append(record.offset)
         undone = frozenset(fates[Fate.ABORTED]), frozenset(fates[Fate.OPEN])
-        # A replica that is being added may be unknown here. If it misses something, it must copy anew.
+        # A replica that is being added may be unknown here. If it misses something, it must copy again.
         state = self.metadata.image.partition(*key)
         others = () if state is None or not known else sorted({*state.replicas} - {*state.adding_replicas})
         reached = tuple((each, self.logs.highest_end(each, key)) for each in others if each != node.broker_id)

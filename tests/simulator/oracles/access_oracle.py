@@ -47,7 +47,7 @@ class CommittedRules:
             self._entries.append(image.access_rules.entries)
 
     def allow(self, end_offset: int, host: str, operation: Operation, topic: str) -> bool:
-        """Whether who has applied the metadata below `end_offset` may let a client do this."""
+        """True if a broker that has applied the metadata below `end_offset` may let a client do this."""
         entries = self._entries[bisect_right(self._begins, end_offset) - 1]
         return not any(
             entry.permission is Permission.DENY

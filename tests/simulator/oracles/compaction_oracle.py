@@ -64,11 +64,11 @@ def batches_of(data: bytes) -> tuple[CleanBatch, ...]:
     position = 0
     while position < len(data):
         header = check_batch(data, position)
-        whole = data[position : position + header.size_bytes]
+        batch_bytes = data[position : position + header.size_bytes]
         position += header.size_bytes
         records: tuple[Kept, ...] = ()
         if header.record_count and not header.is_control:
-            records = tuple(Kept(each.offset, each.key, each.value) for each in read_batch(whole))
+            records = tuple(Kept(each.offset, each.key, each.value) for each in read_batch(batch_bytes))
         horizon_ms = header.base_timestamp if header.attributes & DELETE_HORIZON_FLAG else None
         has_marker = header.is_control and header.record_count > 0
         found.append(CleanBatch(header.base_offset, header.last_offset, horizon_ms, records, has_marker))

@@ -172,7 +172,7 @@ class _Logs:
         try:
             append(log, records, gaps=gaps, **named)
         finally:
-            # Whole batches before the failing one may have been appended despite the error.
+            # Complete batches before the failing one may have been appended despite the error.
             end_offset = log.log_end_offset
             added = [batch for batch in batches_in(records) if batch.next_offset <= end_offset]
             self._oracles.log_oracle.appended_as_follower(current_node_id(), self._key(log), added, gaps=gaps)
@@ -227,9 +227,9 @@ class _Logs:
                 oracles.commits.lost_data(node.broker_id, epoch, partition)
             report = None if damaged else oracles.findings.report
             found = batches_on_disk(node.disk, log.directory, log.log_end_offset, report)
-            whole = node.broker_id not in oracles.power_cuts and node.broker_id not in oracles.faulty_disks
+            complete = node.broker_id not in oracles.power_cuts and node.broker_id not in oracles.faulty_disks
             oracles.log_oracle.loaded(
-                node.broker_id, partition, found, log.log_end_offset, whole=whole, damaged=damaged
+                node.broker_id, partition, found, log.log_end_offset, complete=complete, damaged=damaged
             )
             if oracles.durability is not None and oracles.durability.is_short(node.broker_id, partition):
                 oracles.logs.of(node.broker_id, partition).intact = False  # another start brings nothing back

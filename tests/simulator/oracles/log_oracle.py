@@ -197,17 +197,18 @@ class LogOracle:
         found: Sequence[Batch],
         end_offset: int,
         *,
-        whole: bool,
+        complete: bool,
         damaged: bool = False,
     ) -> None:
-        """A process has opened a log on its disk. `whole`: the process had ended without a disk fault, so the log must
-        be complete. `damaged`: the disk has decayed, so the log may hold anything."""
+        """A process has opened a log on its disk. `complete`: the process had ended without a disk fault, so the log
+        must be complete. `damaged`: the disk has decayed, so the log may hold anything.
+        """
         log = self._logs.of(broker_id, partition)
         if not damaged and partition not in self._logs.compacted:
-            self._check_prefix(broker_id, partition, log, found, end_offset, whole=whole)
+            self._check_prefix(broker_id, partition, log, found, end_offset, complete=complete)
         if damaged or partition in self._logs.compacted:
             log.truncate(end_offset)  # the batches on the disk may have changed; that is checked when they are read
-            if not whole and not damaged:
+            if not complete and not damaged:
                 log.bring_back(found)
         else:
             kept = [batch for batch in log.batches if found and batch.base_offset < found[0].base_offset]
@@ -226,10 +227,10 @@ class LogOracle:
         found: Sequence[Batch],
         end_offset: int,
         *,
-        whole: bool,
+        complete: bool,
     ) -> None:
         name = self._logs.name(partition)
-        if whole and end_offset < log.end_offset:
+        if complete and end_offset < log.end_offset:
             self._report(
                 18,
                 f"broker {broker_id} was killed with {name} up to offset {log.end_offset} and found it up to "
@@ -237,7 +238,9 @@ class LogOracle:
             )
         for batch in found:
             before = log.at(batch.base_offset)
-            if not whole and (before is None or before[:4] != batch[:4]):  # a truncation and later appends may be lost
+            if not complete and (
+                before is None or before[:4] != batch[:4]
+            ):  # a truncation and later appends may be lost
                 before = log.cut_off.get(batch.base_offset, before)
             if before is None or before[:4] != batch[:4]:
                 was = "nothing" if before is None else f"another one of epoch {before.leader_epoch}"

@@ -180,13 +180,13 @@ class MetadataOracle:
                 holders = () if before is None else (*before.isr, *before.eligible_leader_replicas)
                 lost_in = self._lost_data(broker_id, partition.topic_id_partition)
                 if not set(holders) - {broker_id} or lost_in < old.brokers[broker_id].broker_epoch:
-                    continue  # nobody else has the data, or the broker's own data is whole: kill -9 loses nothing
+                    continue  # nobody else has the data, or the broker's own data is complete: kill -9 loses nothing
                 place = "eligible to lead"
             else:
                 continue
             self._report(
                 19,
-                f"broker {broker_id} did not stop cleanly, registered anew under epoch "
+                f"broker {broker_id} did not stop cleanly, registered again under epoch "
                 f"{new.brokers[broker_id].broker_epoch} and is {place} in {self._name(new, partition)}: {partition}",
             )
 

@@ -23,7 +23,7 @@ class Record(NamedTuple):
     value: bytes | None
 
 
-class WholeLog(NamedTuple):
+class LogContents(NamedTuple):
     """The records of one partition on one broker's disk, by offset."""
 
     broker_id: int
@@ -41,7 +41,7 @@ class PromiseOracle:
     def __init__(self, report: Report) -> None:
         self._report = report
 
-    def replicas(self, name: str, logs: Sequence[WholeLog], *, compacted: bool) -> None:
+    def replicas(self, name: str, logs: Sequence[LogContents], *, compacted: bool) -> None:
         """Compares all replicas of a recovered partition."""
         first = logs[0]
         for log in logs[1:]:
@@ -65,7 +65,7 @@ class PromiseOracle:
             if compacted:
                 self._compare_tables(name, first, log, begin)
 
-    def _compare_tables(self, name: str, one: WholeLog, other: WholeLog, begin: int) -> None:
+    def _compare_tables(self, name: str, one: LogContents, other: LogContents, begin: int) -> None:
         """However far each is compacted, both must give a reader the same latest value of each key."""
         tables = [
             {
@@ -87,7 +87,7 @@ class PromiseOracle:
     def partition(
         self,
         name: str,
-        log: WholeLog,
+        log: LogContents,
         sends: Sequence[Send],
         polls: Sequence[Poll],
         *,
@@ -125,7 +125,7 @@ class PromiseOracle:
                 name, log, poll.offset, Record(poll.key, poll.value), newest, f"read by {poll.consumer}", compacted
             )
 
-    def read_on(self, name: str, log: WholeLog, polls: Sequence[tuple[Poll, bool]], deleted_below: int = 0) -> None:
+    def read_on(self, name: str, log: LogContents, polls: Sequence[tuple[Poll, bool]], deleted_below: int = 0) -> None:
         """Consumers that read the whole partition got these records in order, each with whether it is binding. They
         must not have skipped any record that is there, unless it was deleted: such records are back if all replicas
         were killed before their next checkpoint."""
@@ -147,7 +147,7 @@ class PromiseOracle:
     def _check_send(
         self,
         name: str,
-        log: WholeLog,
+        log: LogContents,
         send: Send,
         offsets: list[int],
         newest: Mapping[bytes | None, int],
@@ -178,7 +178,7 @@ class PromiseOracle:
     def _check_there(
         self,
         name: str,
-        log: WholeLog,
+        log: LogContents,
         offset: int,
         wanted: Record,
         newest: Mapping[bytes | None, int],

@@ -86,7 +86,7 @@ class QuorumOracle:
             self._damaged.append((node_id, self._journals.pop(node_id)))
 
     def begin_again(self) -> None:
-        """The folders of all controllers were written anew."""
+        """The folders of all controllers were written again."""
         self._journals, self._damaged, self._applied, self._votes = {}, [], {}, {}
 
     def applies(self, node_id: int, index: int, term: int) -> None:

@@ -43,7 +43,7 @@ class Batch(NamedTuple):
 
 
 def batches_in(data: bytes | memoryview) -> list[Batch]:
-    """Each whole batch in a run of bytes."""
+    """Each complete batch in a run of bytes."""
     return [
         Batch.of(header, bytes(data[position : position + header.size_bytes])) for position, header in batches(data)
     ]

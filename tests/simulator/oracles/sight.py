@@ -16,7 +16,7 @@ from klamm.proto.records.batch import check_batch, parse_header
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
 from simulator.oracles.commit_oracle import LeaderView
-from simulator.oracles.promise_oracle import Record, WholeLog
+from simulator.oracles.promise_oracle import LogContents, Record
 from simulator.oracles.raft_oracle import RaftView
 from simulator.oracles.replica_logs import Batch
 from simulator.oracles.transactions.log_view import Fate, FatedRecord, read_fates
@@ -108,8 +108,8 @@ def _on_disk(disk: FakeFileSystem, folder: str) -> Iterator[tuple[Batch, bytes]]
         position = 0
         while position < len(data):
             header = check_batch(data, position)
-            whole = data[position : position + header.size_bytes]
-            yield Batch.of(header, whole), whole
+            batch_bytes = data[position : position + header.size_bytes]
+            yield Batch.of(header, batch_bytes), batch_bytes
             position += header.size_bytes
 
 
@@ -145,12 +145,12 @@ def offsets_by_key(node: BrokerNode, log: PartitionLog) -> dict[bytes | None, li
     return found
 
 
-def whole_log(node: BrokerNode, partition: Partition) -> WholeLog:
+def read_log(node: BrokerNode, partition: Partition) -> LogContents:
     """Every record on a broker's disk. :raises CorruptRecordError: as `batches_on_disk`."""
     log, found = partition.log, records_on_disk(node, partition.log)
     records = {record.offset: Record(record.key, record.value) for record in found}
     aborted = frozenset(record.offset for record in found if record.fate is Fate.ABORTED)
-    return WholeLog(node.broker_id, log.log_start_offset, log.log_end_offset, records, aborted)
+    return LogContents(node.broker_id, log.log_start_offset, log.log_end_offset, records, aborted)
 
 
 def key_of(partition: Partition) -> tuple[int, TopicIdPartition]:

@@ -33,7 +33,7 @@ def test_rule_45_the_injector_spares_the_last_copy_and_the_oracle_sees_who_does_
         assert last.process is not None
         last.process.run(last.disk.remove, path)
 
-    with pytest.raises(AssertionError, match=r"rule 45: broker 3 has called remove .* the last whole copy"):
+    with pytest.raises(AssertionError, match=r"rule 45: broker 3 has called remove .* the last intact copy"):
         run_script(script)
 
 
@@ -54,7 +54,7 @@ def test_rule_25_a_controller_with_a_damaged_journal_is_readmitted() -> None:
         await asyncio.sleep(0.1)
         (path,) = world.damage.files(one, "*journal*")
         assert world.damage.flip_bit(one, path, 8 * 200)
-        assert not world.damage.flip_bit(other, path, 8 * 200), "a majority stays whole"
+        assert not world.damage.flip_bit(other, path, 8 * 200), "a majority stays intact"
 
     assert "readmit controller-1" in run_script(script).transcript
 
@@ -77,4 +77,4 @@ def test_damage_changes_no_run_without_it() -> None:
 
 def test_the_scripts_use_every_fault_of_damage() -> None:
     used = {step for kind in KINDS for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
-    assert used - {"calm", "kill_all", "mend", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}
+    assert used - {"calm", "kill_all", "reconnect", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}

@@ -19,7 +19,7 @@ from klamm.proto.records.batch import batches
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, simulate
 
-TOPICS = ["damaged", "whole"]
+TOPICS = ["damaged", "intact"]
 VALUES = [b"%02d" % number * 20 for number in range(12)]
 FILE = f"{0:020d}.log"
 
@@ -39,7 +39,7 @@ def cut(batch: int, position: int) -> Callable[[Path], None]:
 
 def take_the_file_of_another_topic(path: Path) -> None:
     """It has the same offsets, and every batch is intact."""
-    shutil.copyfile(path.parents[2] / "whole/0" / path.name, path)
+    shutil.copyfile(path.parents[2] / "intact/0" / path.name, path)
 
 
 DAMAGE: dict[str, tuple[Callable[[Path], None], int, int]] = {
@@ -93,7 +93,7 @@ async def delete_topics(settings: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("kind", DAMAGE)
-def test_a_restore_goes_on_past_damage_and_the_next_backup_mends_it(kind: str, tmp_path: Path) -> None:
+def test_a_restore_goes_on_past_damage_and_the_next_backup_repairs_it(kind: str, tmp_path: Path) -> None:
     damage, first, end = DAMAGE[kind]
     folder, repaired, check = tmp_path / "backup", tmp_path / "repaired", tmp_path / "check"
     named = [f"damaged-0: offsets {first} to {end - 1} (file {FILE})"]
@@ -114,7 +114,7 @@ def test_a_restore_goes_on_past_damage_and_the_next_backup_mends_it(kind: str, t
         await delete_topics(settings)
         assert (await restore(folder, **settings)).left_out == named
         await back_up(check, **settings)
-        assert (values_in(check, "damaged"), values_in(check, "whole")) == (VALUES[:first] + VALUES[end:], VALUES)
+        assert (values_in(check, "damaged"), values_in(check, "intact")) == (VALUES[:first] + VALUES[end:], VALUES)
 
     with_backup(folder, test)
 
@@ -124,7 +124,7 @@ def test_a_foreign_file_under_a_new_name_is_no_part_of_the_backup(first_offset: 
     more = [b"new"] * 4
 
     async def test(settings: dict[str, Any]) -> None:
-        shutil.copyfile(tmp_path / "topics/whole/0" / FILE, tmp_path / f"topics/damaged/0/{first_offset:020d}.log")
+        shutil.copyfile(tmp_path / "topics/intact/0" / FILE, tmp_path / f"topics/damaged/0/{first_offset:020d}.log")
         async with AsyncProducer(**settings) as producer:
             for value in more:
                 await producer.send("damaged", value)

@@ -1,4 +1,4 @@
-"""In a whole cluster: no move takes away the last whole copy of a record."""
+"""In a whole cluster: no move takes away the last intact copy of a record."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def holders(world: ClusterWorld) -> list[int]:
     ]
 
 
-async def is_whole(world: ClusterWorld) -> bool:
+async def is_intact(world: ClusterWorld) -> bool:
     return (await as_client(world, verify(bootstrap_servers=world.bootstrap_servers))).ok
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_rule_39_a_move_ends_only_when_a_replica_that_stays_is_whole(is_stopped: bool) -> None:
+def test_rule_39_a_move_ends_only_when_a_replica_that_stays_is_intact(is_stopped: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         if is_stopped:
@@ -48,12 +48,12 @@ def test_rule_39_a_move_ends_only_when_a_replica_that_stays_is_whole(is_stopped:
         if is_stopped:
             world.brokers[2].start()
         await world.until(lambda: holders(world) == [2], "the move ends")
-        assert await is_whole(world)
+        assert await is_intact(world)
 
     simulate(4, main)
 
 
-def test_rule_39_a_move_waits_for_the_broker_with_the_whole_copy_and_the_status_says_so() -> None:
+def test_rule_39_a_move_waits_for_the_broker_with_the_intact_copy_and_the_status_says_so() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         world.brokers[3].kill()
@@ -67,7 +67,7 @@ def test_rule_39_a_move_waits_for_the_broker_with_the_whole_copy_and_the_status_
         assert holders(world) == [1, 2]
         world.brokers[3].start()
         await world.until(lambda: holders(world) == [2], "the move ends")
-        assert await is_whole(world)
+        assert await is_intact(world)
 
     simulate(4, main)
 

@@ -10,7 +10,7 @@ import pytest
 from klamm.cluster.image import PartitionImage
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.copies import BROKER_FOLDER
-from simulator.faults import image_of, mend
+from simulator.faults import image_of, reconnect
 from simulator.oracles.sight import problems_of
 from simulator.run import run_script
 from simulator.worlds.cluster import BrokerNode, ClusterWorld
@@ -77,12 +77,12 @@ def test_rule_37_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool)
             world.damage.take_copy(node)
         await grown(world, 4)
         await kill_brokers(world)
-        old, whole = state_of(world).eligible_leader_replicas[:2]
+        old, current = state_of(world).eligible_leader_replicas[:2]
         assert world.damage.restore(world.brokers[old], BROKER_FOLDER)
         await start(world, [old])
         if is_alone:
             await asyncio.sleep(GRACE_S)
-        await start(world, [whole, 6 - old - whole])
+        await start(world, [current, 6 - old - current])
         await world.until(lambda: len(state_of(world).isr) == 3, "all are in sync")
         assert state_of(world).unclean_leader_epoch == -1
 
@@ -125,7 +125,7 @@ def test_rule_38_writes_go_on_without_a_leader_that_its_followers_cannot_reach()
         elected = state_of(world)
         await asyncio.sleep(3)
         assert (state_of(world).leader_epoch, len(state_of(world).isr)) == (elected.leader_epoch, 2)
-        mend(world, Random(0))
+        reconnect(world, Random(0))
         await world.until(lambda: state_of(world).leader == leader.broker_id, "it leads again")
 
     run_script(script, controller_settings=SETTINGS, broker_settings={"replica.lag.time.max.ms": "20000"})

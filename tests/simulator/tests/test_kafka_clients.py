@@ -7,7 +7,8 @@ from simulator.kafka_run import run_kafka_clients
 
 CALM = ("calm",) * 4
 FAULTS = (
-    "kill_broker", "reset", "restart", "cut", "mend", "pause_broker", "stop_broker", "restart", "isolate", "mend",
+    "kill_broker", "reset", "restart", "cut", "reconnect", "pause_broker", "stop_broker", "restart", "isolate",
+    "reconnect",
 )  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""Planted bugs: each still has its ground in the code, changes it, and leaves it as it was."""
+"""Planted bugs: each still matches the code, changes it, and restores it afterwards."""
 
 from __future__ import annotations
 

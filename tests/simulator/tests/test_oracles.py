@@ -1,7 +1,7 @@
 """The simulator's oracles themselves: for every rule a situation that breaks it, and a near one that does not.
 
 An oracle that cannot fail is worth nothing. Logs and commitments are here; metadata, quorum, responses, groups and
-clients are in test_simulator_oracles_of_nodes.py.
+clients are in test_oracles_of_nodes.py.
 """
 
 from __future__ import annotations
@@ -286,7 +286,7 @@ def test_rule_5_and_9_a_member_that_the_controllers_have_committed_counts_whatev
 
 def test_rule_5_who_lost_its_disk_is_bound_by_its_next_registration(cluster: Cluster) -> None:
     cluster.commits.disk_lost(3, 3, 1.0)
-    cluster.log.loaded(3, PARTITION, [], 0, whole=False)
+    cluster.log.loaded(3, PARTITION, [], 0, complete=False)
     cluster.appends(1, batch(2), followers=(2,))
     cluster.leads(1, 3)
     assert not cluster.rules
@@ -490,10 +490,10 @@ def test_rule_17_what_was_cut_off_may_come_again(cluster: Cluster) -> None:
 
 
 def test_rule_18_what_a_start_finds_is_what_was_there(cluster: Cluster) -> None:
-    cluster.log.loaded(1, PARTITION, [batch(0), batch(1)], 2, whole=True)
-    cluster.log.loaded(2, PARTITION, [batch(0)], 1, whole=False)  # the power failed
+    cluster.log.loaded(1, PARTITION, [batch(0), batch(1)], 2, complete=True)
+    cluster.log.loaded(2, PARTITION, [batch(0)], 1, complete=False)  # the power failed
     assert not cluster.rules
-    cluster.log.loaded(3, PARTITION, [batch(0), batch(1, content=9)], 2, whole=True)
+    cluster.log.loaded(3, PARTITION, [batch(0), batch(1, content=9)], 2, complete=True)
     assert cluster.rules == [18]
 
 
@@ -515,7 +515,7 @@ def test_rule_18_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(
         cluster.logs.compacted.add(PARTITION)
     cluster.log.truncated(2, PARTITION, 1, leader_id=None)
     cluster.logs.of(2, PARTITION).append(batch(1, 3, 9))
-    cluster.log.loaded(2, PARTITION, [batch(0), batch(1)], 2, whole=False)
+    cluster.log.loaded(2, PARTITION, [batch(0), batch(1)], 2, complete=False)
     cluster.log.check_epochs(2, PARTITION, [(0, 0)], 0, 2)
     assert not cluster.rules
     cluster.log.check_epochs(2, PARTITION, [(0, 0), (3, 1)], 0, 2)  # but not in part
@@ -523,14 +523,14 @@ def test_rule_18_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(
 
 
 def test_rule_18_of_a_decayed_log_nothing_can_be_said(cluster: Cluster) -> None:
-    cluster.log.loaded(1, PARTITION, [batch(0)], 2, whole=False, damaged=True)
+    cluster.log.loaded(1, PARTITION, [batch(0)], 2, complete=False, damaged=True)
     assert not cluster.rules
     assert cluster.logs.of(1, PARTITION).end_offset == 2
 
 
 def test_rule_18_kill_9_loses_nothing_and_invents_nothing(cluster: Cluster) -> None:
-    cluster.log.loaded(1, PARTITION, [batch(0)], 1, whole=True)
-    cluster.log.loaded(2, PARTITION, [batch(0), batch(1), batch(2)], 3, whole=True)
+    cluster.log.loaded(1, PARTITION, [batch(0)], 1, complete=True)
+    cluster.log.loaded(2, PARTITION, [batch(0), batch(1), batch(2)], 3, complete=True)
     assert cluster.rules == [18, 18]
 
 
@@ -538,7 +538,7 @@ def test_rule_19_a_leader_that_lost_its_disk_is_seen(cluster: Cluster) -> None:
     cluster.commits.disk_lost(3, 3, 1.0)
     cluster.configs = {"min.insync.replicas": "2"}
     cluster.become(partition(3, 1, isr=(3,), elr=(1,)))  # nobody knows yet
-    cluster.log.loaded(3, PARTITION, [], 0, whole=False)
+    cluster.log.loaded(3, PARTITION, [], 0, complete=False)
     assert not cluster.rules
     cluster.become(partition(None, 2, isr=(), elr=(1,)), broker(1), broker(2), broker(3, 9))
     cluster.become(partition(3, 3, isr=(3,)), broker(1), broker(2), broker(3, 9))
@@ -559,7 +559,7 @@ def test_rule_19_the_promise_ends_when_only_who_lost_data_is_left_of_enough_in_s
     cluster.configs = {"min.insync.replicas": "1"}
     if lost:
         cluster.commits.disk_lost(3, 3, 5.0)
-        cluster.log.loaded(3, PARTITION, [], 0, whole=False)
+        cluster.log.loaded(3, PARTITION, [], 0, complete=False)
     cluster.become(partition(1, isr=(1, 3)))
     assert not cluster.commits.of(PARTITION).given_up
     cluster.become(partition(3, 1, isr=(3,)))  # nobody knows yet, and one in sync is enough
@@ -576,7 +576,7 @@ def test_rule_19_who_holds_the_data_stays_eligible_while_too_few_are_in_sync(
     cluster.configs = {"min.insync.replicas": "2"}
     cluster.commits.distrusted |= {*distrusted}
     cluster.commits.disk_lost(3, 3, 5.0)
-    cluster.log.loaded(3, PARTITION, [], 0, whole=False)
+    cluster.log.loaded(3, PARTITION, [], 0, complete=False)
     cluster.become(partition(3, 1, isr=(3,), elr=eligible))
     assert cluster.rules == rules
 

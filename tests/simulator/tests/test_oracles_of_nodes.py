@@ -31,7 +31,7 @@ from simulator.oracles.breach import Findings
 from simulator.oracles.group_oracle import GroupOracle
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.metadata_oracle import MetadataOracle
-from simulator.oracles.promise_oracle import PromiseOracle, Record, WholeLog
+from simulator.oracles.promise_oracle import LogContents, PromiseOracle, Record
 from simulator.oracles.raft_oracle import Entry, RaftOracle, RaftView
 from simulator.oracles.response_oracle import ResponseOracle, Served
 
@@ -137,7 +137,8 @@ def test_rule_7_a_leader_that_leaves_may_stay_while_it_is_alone() -> None:
 
 @pytest.mark.parametrize(
     ("adding", "isr", "rules"),
-    [((), (1, 2), []), ((), (1,), [8]), ((3,), (1,), [])],  # the last one: broker 3 was to have it, and is not to now
+    # The last step: broker 3 was a target replica, and no longer is.
+    [((), (1, 2), []), ((), (1,), [8]), ((3,), (1,), [])],
 )
 def test_rule_8_a_reassignment_ends_when_its_targets_are_in_sync(
     adding: tuple[int, ...], isr: tuple[int, ...], rules: list[int]
@@ -446,7 +447,7 @@ def test_rule_22_a_partition_has_one_owner_in_a_generation() -> None:
     assert [breach.rule for breach in findings.breaches] == [22, 22]
 
 
-def test_rule_22_a_group_whose_records_are_lost_counts_anew() -> None:
+def test_rule_22_a_group_whose_records_are_lost_restarts_its_generations() -> None:
     findings = Findings()
     oracle = GroupOracle(findings.report)
     places = frozenset({Place("t", 0)})
@@ -478,10 +479,10 @@ def test_rules_21_and_22_only_a_member_of_the_generation_is_accepted(
 def test_rule_22_a_generation_gets_one_assignment_of_its_coordinator() -> None:
     findings = Findings()
     groups = GroupOracle(findings.report)
-    one, other = Findings(), Findings()  # coordinators: anything that is itself alone
+    one, other = Findings(), Findings()  # any distinct objects can stand for coordinators
     groups.handed_in(one, "g", 1)
     groups.handed_in(one, "g", 2)
-    groups.handed_in(other, "g", 2)  # which has read the log, where the first one never came to be
+    groups.handed_in(other, "g", 2)  # which has read the log, which never got the first commit
     assert not findings.breaches
     groups.handed_in(one, "g", 2)
     assert [breach.rule for breach in findings.breaches] == [22]
@@ -496,15 +497,17 @@ def send(value: bytes, offset: int | None = None, *, failed: str | None = None, 
     return Send("p", PLACE, value, b"k", strong, 1.0, 0, None if offset is None else 2.0, offset, failed)
 
 
-def log(*values: bytes | None, start: int = 0, broker_id: int = 1) -> WholeLog:
+def log(*values: bytes | None, start: int = 0, broker_id: int = 1) -> LogContents:
     """None: compaction took it."""
     found = {start + index: Record(b"k", value) for index, value in enumerate(values) if value is not None}
-    return WholeLog(broker_id, start, start + len(values), found)
+    return LogContents(broker_id, start, start + len(values), found)
 
 
-def broken_rules(whole: WholeLog, *sends: Send, polls: tuple[Poll, ...] = (), compacted: bool = False) -> list[int]:
+def broken_rules(
+    contents: LogContents, *sends: Send, polls: tuple[Poll, ...] = (), compacted: bool = False
+) -> list[int]:
     findings = Findings()
-    PromiseOracle(findings.report).partition("t-0", whole, sends, polls, compacted=compacted)
+    PromiseOracle(findings.report).partition("t-0", contents, sends, polls, compacted=compacted)
     return [breach.rule for breach in findings.breaches]
 
 
@@ -560,17 +563,17 @@ def test_rule_3_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> N
 
 
 def test_rule_3_compaction_takes_what_was_aborted_and_no_confirmed_commit() -> None:
-    whole = log(None)._replace(undone=frozenset({(0, b"k", b"a")}))
+    contents = log(None)._replace(undone=frozenset({(0, b"k", b"a")}))
     aborted, unanswered, committed = send(b"a", 0), send(b"a", 0), send(b"a", 0)
     for each, outcome in ((aborted, False), (unanswered, None), (committed, True)):
         each.transaction = Transaction("id#1", "id", 1.0, confirmed=outcome)
     dirty = Poll("c", PLACE, 0, 0, b"a", b"k", 1.0)
-    assert broken_rules(whole, aborted, polls=(dirty,), compacted=True) == []
-    assert broken_rules(whole, unanswered, compacted=True) == []
-    assert broken_rules(whole, committed, compacted=True) == [3]
-    assert broken_rules(whole, polls=(dirty._replace(read_committed=True),), compacted=True) == [3]
-    assert broken_rules(whole, aborted) == [3]  # nothing compacts this log
-    assert broken_rules(whole, send(b"b", 0), compacted=True) == [3]  # another record that was at this offset
+    assert broken_rules(contents, aborted, polls=(dirty,), compacted=True) == []
+    assert broken_rules(contents, unanswered, compacted=True) == []
+    assert broken_rules(contents, committed, compacted=True) == [3]
+    assert broken_rules(contents, polls=(dirty._replace(read_committed=True),), compacted=True) == [3]
+    assert broken_rules(contents, aborted) == [3]  # nothing compacts this log
+    assert broken_rules(contents, send(b"b", 0), compacted=True) == [3]  # another record that was at this offset
     assert broken_rules(log(None), aborted, compacted=True) == [3]  # nobody saw that it was aborted
 
 
@@ -596,7 +599,7 @@ def test_rule_17_a_value_is_there_once() -> None:
         (log(b"a", b"b"), log(None, b"b"), False, [2]),
     ],
 )
-def test_rule_2_replicas_hold_the_same(one: WholeLog, other: WholeLog, compacted: bool, rules: list[int]) -> None:
+def test_rule_2_replicas_hold_the_same(one: LogContents, other: LogContents, compacted: bool, rules: list[int]) -> None:
     findings = Findings()
     PromiseOracle(findings.report).replicas("t-0", [one, other._replace(broker_id=2)], compacted=compacted)
     assert [breach.rule for breach in findings.breaches] == rules

@@ -21,7 +21,7 @@ from simulator.worlds.cluster import ClusterWorld, simulate
 
 PRODUCERS = 4
 SEED = 1
-FAULT_KINDS = ("isolate_leader", "mend")
+FAULT_KINDS = ("isolate_leader", "reconnect")
 
 
 class OfLeader(Random):
@@ -49,9 +49,9 @@ def sends_of_a_run(seed: int) -> list[Send]:
     plan = replace(draw(seed), brokers=3, topics=(Topic("t", 1, 3, {}),), faults=faults, delays_ms=(0.2, 0.5, 5.0))
 
     async def main(world: ClusterWorld) -> list[Send]:
-        whole = Run(world, plan)
-        whole.workload = Pipelining(world, plan.workload)
-        await whole.go()
+        simulation = Run(world, plan)
+        simulation.workload = Pipelining(world, plan.workload)
+        await simulation.go()
         return world.ledger.sends
 
     return simulate(seed, main, brokers=plan.brokers)

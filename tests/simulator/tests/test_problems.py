@@ -1,4 +1,4 @@
-"""In a whole cluster: problems reach the status whichever node fails, and `klamm verify` compares real replicas."""
+"""In an intact cluster: problems reach the status whichever node fails, and `klamm verify` compares real replicas."""
 
 from __future__ import annotations
 
@@ -177,7 +177,7 @@ def test_a_backup_names_the_records_that_nobody_can_read_and_copies_the_other_pa
 
 
 def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A rolling restart would go on to the broker that has the whole copy."""
+    """A rolling restart would go on to the broker that has the intact copy."""
 
     async def main(world: ClusterWorld) -> None:
         await start(world)

@@ -134,7 +134,7 @@ def test_a_host_that_is_cut_off_for_a_while_and_a_paused_process_keep_their_tran
             world.network.cut(program.process.host, host)
             world.network.cut(host, program.process.host)
         await asyncio.sleep(3 * LONGER_THAN_THE_GRACE_S)
-        world.network.mend()
+        world.network.reconnect()
         program.process.paused = True
         await asyncio.sleep(3 * LONGER_THAN_THE_GRACE_S)
         program.process.paused = False

@@ -81,9 +81,9 @@ def run(faults: tuple[str, ...], *, for_s: int) -> None:
     plan = replace(_PLAN, faults=tuple(Fault(_FAULTS_AT_MS + 500 * at, kind, 1) for at, kind in enumerate(kinds)))
 
     async def main(world: ClusterWorld) -> None:
-        whole = Run(world, plan)
-        whole.workload = FewClients(world, plan.workload)
-        await whole.go()
+        simulation = Run(world, plan)
+        simulation.workload = FewClients(world, plan.workload)
+        await simulation.go()
 
     simulate(plan.seed, main, brokers=plan.brokers)
 

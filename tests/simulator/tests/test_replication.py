@@ -16,7 +16,7 @@ from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY
 from klamm.proto.identifiers import Offset
 from simulator.worlds import replicas
 from simulator.worlds.replica_run import Run
-from simulator.worlds.replication_oracles import whole_log
+from simulator.worlds.replication_oracles import read_log
 
 ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "60"))) if ONE_SEED is None else [int(ONE_SEED)]
@@ -28,7 +28,7 @@ def test_rules_1_to_9_and_12_13_17_hold_under_random_faults(seed: int) -> None:
     truncate = Partition._truncate_to
 
     def truncating(partition: Partition, offset: Offset) -> None:
-        before = whole_log(partition.log)
+        before = read_log(partition.log)
         truncate(partition, offset)
         cut = {base: data for base, data in before.items() if base >= partition.log.log_end_offset}
         runs[0].oracles.truncated(partition, cut)

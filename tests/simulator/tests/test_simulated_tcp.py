@@ -356,7 +356,7 @@ def test_a_way_that_is_cut_holds_bytes_up_for_however_long() -> None:
         assert not server.received and client.received == b"the other way is open"
         with pytest.raises(TimeoutError):
             await hosts.connect(Peer)
-        hosts.network.mend()
+        hosts.network.reconnect()
         await until(lambda: server.received == b"question")
         assert not client.lost and not server.lost
 

@@ -46,7 +46,7 @@ def test_a_failure_is_made_as_short_as_it_can_be() -> None:
         fails = guilty <= {fault.kind for fault in plan.faults}
         return Outcome(plan, AssertionError("lost") if fails else None, "", 1, 1.0, "")
 
-    kinds = ["calm", "cut", "power_all", "mend", "calm", "calm", "reset", "calm", "cut"]
+    kinds = ["calm", "cut", "power_all", "reconnect", "calm", "calm", "reset", "calm", "cut"]
     faults = tuple(Fault(10 * place, kind, place) for place, kind in enumerate(kinds))
     plan = Plan(1, 3, (), (1.0,), faults, 2)
     shortest = shrink(run(plan), run=run).plan
@@ -62,7 +62,7 @@ def test_a_failure_of_another_kind_is_not_taken_for_the_same() -> None:
     assert shrink(run(plan), run=run).plan == plan
 
 
-def test_a_replica_that_comes_back_after_its_log_was_set_aside_begins_anew() -> None:
+def test_a_replica_that_comes_back_after_its_log_was_set_aside_starts_empty() -> None:
     """Seed 1210: a broker lost a partition while it was down, and got it back right after its start."""
     faults = (
         Fault(510, "add_broker", 3248459824),

@@ -168,8 +168,8 @@ class Broker:
             data = log.read(Offset(offset), max_bytes=1 << 20, end_offset=log.log_end_offset)
             for position, _ in batches(data):
                 header = check_batch(data, position)
-                whole = data[position : position + header.size_bytes]
-                found += [(each.offset, each.value or b"") for each in read_batch(whole) if each.offset >= offset]
+                batch_bytes = data[position : position + header.size_bytes]
+                found += [(each.offset, each.value or b"") for each in read_batch(batch_bytes) if each.offset >= offset]
                 offset = header.next_offset
             if not data:
                 raise Violation(f"broker {self.broker_id} has nothing to read at {offset} of {log}")
@@ -330,8 +330,8 @@ class History:
         broker.begin()
         holders = {*self._image.isr, *self._image.eligible_leader_replicas}
         if broker.broker_id in holders:
-            whole = before in (broker.manager.previous_broker_epoch, broker.manager.killed_broker_epoch)
-            lost = frozenset[BrokerId]() if whole or len(holders) == 1 else frozenset({broker.broker_id})
+            is_intact = before in (broker.manager.previous_broker_epoch, broker.manager.killed_broker_epoch)
+            lost = frozenset[BrokerId]() if is_intact or len(holders) == 1 else frozenset({broker.broker_id})
             self._change(isr=self._isr_without(broker), lost=lost)
         self._register(broker)
         self._unfence(broker)

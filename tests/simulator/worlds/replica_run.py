@@ -20,7 +20,7 @@ from simulator.worlds.replication_oracles import Oracles
 
 FAULTS: Final = (
     *("kill", "kill", "restart", "restart", "stop", "controller", "preferred", "calm", "calm"),
-    *("cut", "cut_controller", "isolate", "mend", "power", "reassign", "min_isr"),
+    *("cut", "cut_controller", "isolate", "reconnect", "power", "reassign", "min_isr"),
 )
 TOPIC: Final = "t"
 
@@ -107,8 +107,8 @@ class Run:
             victim = random.choice([1, 2, 3])
             for other in {0, 1, 2, 3} - {victim}:
                 cluster.cut(victim, other, break_streams=random.random() < 0.5)
-        elif kind == "mend":
-            cluster.mend_all()
+        elif kind == "reconnect":
+            cluster.reconnect_all()
         elif kind == "controller":
             cluster.new_controller()
         elif kind == "preferred":
@@ -127,7 +127,7 @@ class Run:
             if broker.manager is not None and broker != victim
         }
         if all(others & set(image.isr) for _, image in self.cluster.image.partitions()):
-            self.cluster.mend_all()
+            self.cluster.reconnect_all()
             before = victim.epoch
             await victim.cut_power()
             await victim.start()
@@ -135,7 +135,7 @@ class Run:
 
     async def _heal(self) -> None:
         self.cluster.loss = 0.0
-        self.cluster.mend_all()
+        self.cluster.reconnect_all()
         for broker in self.cluster.brokers.values():
             if not broker.running:
                 await broker.start()

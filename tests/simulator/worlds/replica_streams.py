@@ -19,7 +19,7 @@ T = TypeVar("T", ReplicaFetchRequest, ReplicaFetchResponse)
 
 
 class _Pipe(Generic[T]):
-    """One direction of a stream. Messages that a cut link holds up arrive in order when it is mended."""
+    """One direction of a stream. Messages that a cut link holds up arrive in order when it is reconnected."""
 
     def __init__(self, stream: SimulatedStream, random: Random) -> None:
         self._stream = stream
@@ -77,7 +77,7 @@ class SimulatedStream:
     def linked(self) -> bool:
         return not self.broken and self._cluster.linked(self.follower, self.leader)
 
-    def mended(self) -> None:
+    def reconnected(self) -> None:
         self._up.deliver()
         self._down.deliver()
 

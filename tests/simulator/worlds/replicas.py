@@ -384,10 +384,10 @@ class ReplicaWorld:
                 if {stream.follower, stream.leader} == {one, other}:
                     stream.break_off()
 
-    def mend_all(self) -> None:
+    def reconnect_all(self) -> None:
         self._cut.clear()
         for stream in self._streams:
-            stream.mended()
+            stream.reconnected()
 
     def opened(self, stream: SimulatedStream) -> None:
         leader = self.brokers[stream.leader]

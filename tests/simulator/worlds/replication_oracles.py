@@ -12,7 +12,7 @@ from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 Replica = tuple[SimulatedBroker, Partition]
 
 
-def whole_log(log: PartitionLog) -> dict[int, bytes]:
+def read_log(log: PartitionLog) -> dict[int, bytes]:
     """Every batch by its base offset."""
     found: dict[int, bytes] = {}
     offset = log.log_start_offset
@@ -133,7 +133,7 @@ class Oracles:
         if image is None or image.leader is None or image.leader_epoch != partition.leader_epoch:
             return
         leaders = self._log_of(image.leader, partition.topic_id_partition)
-        theirs = {} if leaders is None else whole_log(leaders)
+        theirs = {} if leaders is None else read_log(leaders)
         for base_offset, data in cut.items():
             assert theirs.get(base_offset) != data, f"rule 12: {partition} at {base_offset} is cut off and the leader's"
 
@@ -162,7 +162,7 @@ class Oracles:
         """Checks rules 2, 3 and 17 on whole logs."""
         for _, image in self._cluster.image.partitions():
             tp = image.topic_id_partition
-            logs = [whole_log(log) for member in image.replicas if (log := self._log_of(member, tp)) is not None]
+            logs = [read_log(log) for member in image.replicas if (log := self._log_of(member, tp)) is not None]
             assert all(log == logs[0] for log in logs), f"rule 2: replicas of {tp} differ"
             for offset, data in self.acked.get(tp, {}).items():
                 assert logs[0].get(offset) == data, f"rule 3: the acked record at {tp} {offset} is lost"

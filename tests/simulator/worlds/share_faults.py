@@ -35,7 +35,7 @@ async def outrun(world: ShareWorld) -> None:
     for task in list(world.members):
         world.stop_member(task)
     await world.new_member().straggle(world.brokers[leader], partial(_replace_unnoticed, world, leader))
-    world.mend_all()
+    world.reconnect_all()
 
 
 async def _replace_unnoticed(world: ShareWorld, leader: int) -> None:
@@ -57,13 +57,13 @@ async def strand(world: ShareWorld) -> None:
         return
     broker = world.brokers[leader]
     await produce(world, world.random)  # so that its members have something to acknowledge
-    for _ in range(58):  # other faults mend all links when they end
+    for _ in range(58):  # other faults reconnect all links when they end
         for other in set(world.brokers) - {leader}:
             world.cut(leader, other, break_streams=True)
         await asyncio.sleep(0.1)
     if broker.serves:
         await broker.kill()
-    world.mend_all()
+    world.reconnect_all()
     if not broker.running:
         await broker.start()
 
@@ -120,7 +120,7 @@ async def refuse_letters(world: ShareWorld) -> None:
 
 
 async def damage(world: ShareWorld) -> None:
-    """A bit flips in a committed batch of jobs or of stored state, while another replica has it whole."""
+    """A bit flips in a committed batch of jobs or of stored state, while another replica has it intact."""
     random = world.random
     topic = random.choice((JOBS, OFFSETS_TOPIC))
     partition = world.partition(topic, 0)
@@ -161,7 +161,7 @@ async def unclean(world: ShareWorld) -> None:
         await asyncio.sleep(0.6)
         world.note(f"unclean election: {world.controller.elect(JOBS, 0, unclean=True).name}")
     world.cuts_calls = True
-    world.mend_all()
+    world.reconnect_all()
     if not broker.running:
         await broker.start()
 

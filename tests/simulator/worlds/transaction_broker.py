@@ -92,7 +92,7 @@ class TransactionBroker(SimulatedBroker):
     def __init__(self, world: TransactionWorld, broker_id: BrokerId) -> None:
         super().__init__(world, broker_id)
         self.world = world
-        self.process = 0  # how many there were: who asked an earlier one gets no answer
+        self.process = 0  # how many processes there were; a request to an earlier one gets no answer
         self.serves = False
         self.asked_over: ClientConnection | None = None  # for the request that is begun at this moment
 

@@ -58,7 +58,7 @@ async def usurp(world: TransactionWorld) -> None:
     world.elect(topic, number)
     await asyncio.sleep(0.2)
     world.cuts_calls = True
-    world.mend_all()
+    world.reconnect_all()
 
 
 async def depose(world: TransactionWorld) -> None:
@@ -72,21 +72,21 @@ async def depose(world: TransactionWorld) -> None:
         world.elect(topic, number)
         await asyncio.sleep(world.random.choice((0.5, 1.5)))
         world.unaware = None
-        world.mend_all()
+        world.reconnect_all()
 
 
 async def cut(world: TransactionWorld) -> None:
     """Two brokers cannot reach one another."""
     world.cut(*world.random.sample(sorted(world.brokers), 2), break_streams=world.random.random() < 0.5)
     await asyncio.sleep(world.random.choice((0.1, 0.5, 1.0)))
-    world.mend_all()
+    world.reconnect_all()
 
 
 async def cut_controller(world: TransactionWorld) -> None:
     """A broker gets no metadata for some time, and may be replaced without knowing it."""
     world.cut(0, world.random.choice(sorted(world.brokers)), break_streams=True)
     await asyncio.sleep(world.random.choice((0.1, 0.5, 1.0)))
-    world.mend_all()
+    world.reconnect_all()
 
 
 async def clean(world: TransactionWorld) -> None:
@@ -154,7 +154,7 @@ async def recreate_topic(world: TransactionWorld) -> None:
     world.cut(0, coordinator, break_streams=False)
     world.create("new", 1)
     await asyncio.sleep(0.35)
-    world.mend_all()
+    world.reconnect_all()
 
 
 async def clock(world: TransactionWorld) -> None:

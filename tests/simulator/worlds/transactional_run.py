@@ -34,7 +34,7 @@ from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
 from simulator.worlds.replica_run import TOPIC, Run
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
-from simulator.worlds.replication_oracles import Oracles, whole_log
+from simulator.worlds.replication_oracles import Oracles, read_log
 
 PARTITIONS: Final = 2
 _BUSY_S: Final = 0.1
@@ -154,7 +154,7 @@ class TransactionOracles(Oracles):
         committed: set[tuple[int, bytes]] = set()
         opened: dict[int, list[tuple[int, bytes]]] = {}
         last: dict[int, tuple[int, int]] = {}  # producer epoch and last sequence
-        for data in whole_log(log).values():
+        for data in read_log(log).values():
             [(_, header)] = batches(data)
             producer_id, epoch = header.producer_id, header.producer_epoch
             if producer_id not in by_id:

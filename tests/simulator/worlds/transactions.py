@@ -348,7 +348,7 @@ class TransactionWorld(ReplicaWorld):
         self.stopping = True
         self.trouble = self.late_markers = self.loss = 0.0
         self.metadata_delays_ms = (0.5,)
-        self.mend_all()
+        self.reconnect_all()
         for broker in self.brokers.values():
             if not broker.running:
                 await broker.start()

@@ -69,7 +69,7 @@ def test_a_replica_that_was_reassigned_away_is_removed() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2]])
     cluster.reassign("a", 0, [2])
-    cluster.say_whole("a", 0, 2)
+    cluster.report_intact("a", 0, 2)
     image = cluster.image
     before = MetadataImage.empty()
     assert MetadataDelta.between(before, image).for_broker(BrokerId(1)).empty
@@ -77,7 +77,7 @@ def test_a_replica_that_was_reassigned_away_is_removed() -> None:
     cluster.alter_isr("a", 0, [2, 3])
     before = cluster.image
     cluster.reassign("a", 0, [3])
-    cluster.say_whole("a", 0, 3)
+    cluster.report_intact("a", 0, 3)
     delta = MetadataDelta.between(before, cluster.image).for_broker(BrokerId(2))
     assert [local.partition.replicas for local in delta.to_remove_reassigned] == [(3,)]
     assert delta.to_lead == delta.to_follow == ()

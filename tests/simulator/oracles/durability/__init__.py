@@ -1,10 +1,10 @@
-"""The promise (rule 45), in runs with damage: while one whole copy of an acknowledged record exists on any replica,
+"""The promise (rule 45), in runs with damage: while one intact copy of an acknowledged record exists on any replica,
 Klamm does not lose it, and serves nothing wrong in its place.
 
-    last_copy.py   at each deletion: another whole copy remains
-    served.py      at each fetch: the records are the committed ones, and none is left out
-    wholeness.py   after the healing: every replica has everything, and serves it
-    reports.py     the status tells of all known damage, and of no other
+    last_copy.py     at each deletion: another intact copy remains
+    served.py        at each fetch: the records are the committed ones, and none is left out
+    completeness.py  after the healing: every replica has everything, and serves it
+    reports.py       the status tells of all known damage, and of no other
 
 This module feeds the bookkeeping (`damage/copies.py`), and tells the other oracles what the damage has done: they leave
 a replica alone for as long as its segments are damaged, and no longer.
@@ -29,9 +29,9 @@ from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from simulator.damage.copies import Record, segments_of
 from simulator.damage.injector import is_told_to_delete_name
 from simulator.machine.process import current_process
+from simulator.oracles.durability.completeness import Completeness
 from simulator.oracles.durability.last_copy import LastCopyOracle
 from simulator.oracles.durability.served import ServedOracle
-from simulator.oracles.durability.wholeness import Wholeness
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.replica_logs import Batch
 from simulator.oracles.sight import current_node_id, replicas
@@ -52,7 +52,7 @@ class DurabilityOracle:
         self._damage.on_recovered = oracles.recovered
         self._last_copies = LastCopyOracle(oracles, hooks)
         self._served = ServedOracle(oracles, hooks)
-        self._wholeness = Wholeness(oracles)
+        self._completeness = Completeness(oracles)
         self._short: set[tuple[int, TopicIdPartition]] = set()  # replicas that lost their ends, until they catch up
         self._committed_to: dict[tuple[TopicIdPartition, int], int] = {}  # by the leader of this epoch
         self._unclean_epochs: dict[TopicIdPartition, int] = {}
@@ -60,7 +60,8 @@ class DurabilityOracle:
         self._retained: set[str] = set()  # topics in which retention may have been due
         self._lost: set[TopicIdPartition] = set()
         self._in_doubt: set[TopicIdPartition] = set()  # nobody can know whether a late replica's tail is committed
-        self._presumed_whole: set[TopicIdPartition] = set()  # a short leader was, and nothing has disproved it
+        # A short leader was presumed complete, and nothing has disproved it.
+        self._presumed_complete: set[TopicIdPartition] = set()
         hooks.around(LeaderReplica, "_high_watermark_advanced", self._advanced)
         hooks.after(LeaderReplica, "advance_log_start_to", self._records_deleted)
         hooks.after(PartitionLog, "append_as_leader", self._appended)
@@ -69,7 +70,7 @@ class DurabilityOracle:
         hooks.after(Journal, "__init__", self._journal_opened)
 
     def step(self, *, is_thorough: bool) -> None:
-        """Judges the latest deletions; if `is_thorough`, also looks which replicas are whole again."""
+        """Judges the latest deletions; if `is_thorough`, also looks which replicas are intact again."""
         image = self._damage.image = self._oracles.metadata.image
         if is_thorough or self._last_copies.has_suspects:
             self.note_retention()
@@ -79,11 +80,11 @@ class DurabilityOracle:
                 self._look_at(f"{topic.name}-{state.partition}", state)
 
     def what_is_missing(self) -> str | None:
-        """The first replica that is not whole, in one sentence; None if all are."""
+        """The first replica that is not intact, in one sentence; None if all are."""
         self.step(is_thorough=True)
         if self._damage.controller is not None:
             return f"{self._damage.controller.name} has not got over its damage"
-        return self._wholeness.what_is_missing(self._lost)
+        return self._completeness.what_is_missing(self._lost)
 
     def is_lost(self, state: PartitionImage) -> bool:
         """True if faults have broken the premise after all: no replica has an intact copy of some committed record."""
@@ -168,8 +169,8 @@ class DurabilityOracle:
         history, files, known = self._oracles.logs.of(node.broker_id, key), node.disk.files, self._copies.of(key)
         end_before, end_offset = history.end_offset, int(log.log_end_offset)
         scans = [known.scan(bytes(files[path].data)) for path in segments_of(files, str(log.topic_partition))]
-        whole = [each for scan in scans for each in scan.batches if each[0].next_offset <= end_offset]
-        last = next((Batch.of(*each) for each in reversed(whole) if each[0].record_count), None)
+        intact = [each for scan in scans for each in scan.batches if each[0].next_offset <= end_offset]
+        last = next((Batch.of(*each) for each in reversed(intact) if each[0].record_count), None)
         own = None if last is None else history.at(last.base_offset)
         is_another = last is not None and (own is None or own[:3] != last[:3])
         if is_another:  # an old copy, with records that were truncated since
@@ -205,7 +206,7 @@ class DurabilityOracle:
     def _look_at(self, name: str, state: PartitionImage) -> None:
         key, decay = state.topic_id_partition, self._oracles.decay
         for node in self._world.brokers.values():
-            if (node.broker_id, key) in decay and node.serving and self._wholeness.is_mended(node, name, state):
+            if (node.broker_id, key) in decay and node.serving and self._completeness.is_repaired(node, name, state):
                 decay.discard((node.broker_id, key))
         if key not in self._lost and (record := self._last_copies.without_copy(name, state)) is not None:
             self._world.transcript.note(f"no_copy {name} {record}")
@@ -229,7 +230,7 @@ class DurabilityOracle:
         oracles, key = self._oracles, new.topic_id_partition
         self._damage.image = image
         if new.evidence.is_unconfirmed:
-            self._presumed_whole.discard(key)
+            self._presumed_complete.discard(key)
             if not set(new.conflicting_replicas).isdisjoint(new.uncompared_replicas):
                 self._in_doubt.add(key)
         if not new.conflicting_replicas:
@@ -248,7 +249,7 @@ class DurabilityOracle:
                 oracles.logs.of(member, key).intact = True
 
     def _has(self, broker_id: int, key: TopicIdPartition, record: Record) -> bool:
-        """True if a replica's log reaches this record, whether its copy is whole or not."""
+        """True if a replica's log reaches this record, whether its copy is intact or not."""
         history = self._oracles.logs.get(broker_id, key)
         if history is None or record.offset >= history.end_offset:
             return False
@@ -260,8 +261,9 @@ class DurabilityOracle:
         return None if last is None or self._has(broker_id, key, last) else last
 
     def _check_election(self, name: str, new: PartitionImage, image: MetadataImage, lacking: Record) -> None:
-        """Rule 37: a leader may lack committed records only if the controllers could not ask those who have them.
-        Then it serves what it has, and the promise is only that the records are kept until they can come back."""
+        """Rule 37: a leader may lack committed records only if the controllers could not ask the replicas that have
+        them. Then it serves what it has, and the promise is only that the records are kept until they can come back.
+        """
         oracles, key = self._oracles, new.topic_id_partition
         assert new.leader is not None
         leader = self._world.brokers[new.leader]
@@ -280,14 +282,16 @@ class DurabilityOracle:
         oracles.commits.give_up(key, oracles.now_s)
         oracles.unclean_elections[key] = oracles.now_s
         if new.uncompared_replicas and not new.evidence.is_unconfirmed:
-            self._presumed_whole.add(key)
+            self._presumed_complete.add(key)
 
     def _set_aside(self, _: None, guard: ReplicaGuard, wanted: SetAsideFirst) -> None:
-        """The one exception to rule 37. If a leader was presumed whole, the records of a late replica above its stored
-        high watermark are on its disk just as those that were never committed. They must be kept, but not served."""
+        """The one exception to rule 37. If a leader was presumed complete, the records of a late replica above its
+        stored high watermark are on its disk just as those that were never committed. They must be kept, but not
+        served.
+        """
         broker_id, log = current_node_id(), guard.replica.log
         key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
-        if key in self._presumed_whole and not wanted.is_overruled:
+        if key in self._presumed_complete and not wanted.is_overruled:
             known, begin = self._copies.of(key), max(wanted.first_offset, guard.replica.high_watermark)
             known.yielded.update(
                 each for each in known.committed if each.offset >= begin and self._has(broker_id, key, each)

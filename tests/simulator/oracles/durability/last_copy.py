@@ -1,4 +1,4 @@
-"""Rule 45: no broker destroys the last whole copy of a committed record. It watches the calls of the file system.
+"""Rule 45: no broker destroys the last intact copy of a committed record. It watches the calls of the file system.
 
 A copy counts wherever it is on a broker's disk, also if it was set aside, unless its name says that it is deleted.
 """
@@ -53,10 +53,10 @@ class LastCopyOracle:
             records = [each for each in gone if (state.topic_id_partition, each.offset) not in excused]
             known = self._copies.of(state.topic_id_partition)
             if needed := [each for each in records if each in known.committed and known.is_needed(each)]:
-                self._oracles.findings.report(45, f"{what}, and with it the last whole copy of {min(needed)}")
+                self._oracles.findings.report(45, f"{what}, and with it the last intact copy of {min(needed)}")
 
     def without_copy(self, name: str, state: PartitionImage) -> Record | None:
-        """A committed record of which no broker has a whole copy."""
+        """A committed record of which no broker has an intact copy."""
         known, held = self._copies.of(state.topic_id_partition), self._anywhere(name, state)
         return next((each for each in known.committed if each not in held and known.is_needed(each)), None)
 

@@ -93,8 +93,8 @@ class ClusterTransactions:
         last disk that had them."""
         partition, oracles = state.topic_id_partition, self._oracles
         committed = oracles.commits.of(partition)
-        is_whole = not committed.given_up and committed.promised_since_s < max(since_s, 0.0)
-        return is_whole and partition not in oracles.unclean_elections and not oracles._is_beyond_help(state)
+        is_complete = not committed.given_up and committed.promised_since_s < max(since_s, 0.0)
+        return is_complete and partition not in oracles.unclean_elections and not oracles._is_beyond_help(state)
 
     # --- when everything has recovered -----------------------------------------------------------------------
 
@@ -185,8 +185,8 @@ class ClusterTransactions:
         state = topic.partitions[place[1]]
         replica = self._leader(state)
         is_compacted = state.topic_id_partition in self._oracles.logs.compacted
-        is_whole = replica is not None and replica.log.log_start_offset == 0 and not is_compacted
-        return is_whole and self._is_kept(state)
+        is_complete = replica is not None and replica.log.log_start_offset == 0 and not is_compacted
+        return is_complete and self._is_kept(state)
 
     def _is_judged(self, transaction: Transaction) -> bool:
         """True if nothing that decides on this transaction may have been lost."""

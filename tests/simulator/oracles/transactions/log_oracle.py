@@ -43,7 +43,7 @@ class _Known:
     def __init__(self, log: PartitionLog, read: ReadBatches) -> None:
         self.view = LogView()
         self.truncations = log.truncations
-        self.is_whole = log.log_start_offset == 0  # otherwise a transaction may have begun in what was deleted
+        self.is_complete = log.log_start_offset == 0  # otherwise a transaction may have begun in what was deleted
         for header, data in read(log):
             self.view.take(header, read_marker(data, header))
         self.view.end_offset = int(log.log_end_offset)
@@ -120,7 +120,7 @@ class TransactionLogOracle:
         expected = view.last_stable_offset(high_watermark, start)
         # A snapshot has only the open transactions, as in Kafka. The outcome of the others cannot change any more.
         highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log._snapshots, 0))
-        if last_stable_offset > highest or (last_stable_offset < expected and self._known[log].is_whole):
+        if last_stable_offset > highest or (last_stable_offset < expected and self._known[log].is_complete):
             self._report(
                 "T17",
                 f"{where}: the last stable offset is {last_stable_offset}, and should be {expected}: the high "

@@ -2,12 +2,12 @@
 
 T1   a transaction's records and offsets are all committed, or none of them
 T2   only a transaction whose client asked for a commit is committed
-T3   who reads committed records only never gets one that was aborted, nor one before its commit was asked for
+T3   a read_committed consumer never gets a record that was aborted, nor one before its commit was asked for
 T4   what was acked in a transaction that was told to be committed is there
 T5   a transaction that was told to be aborted is aborted
 T9   no transaction is left open
 T13  a record is there once
-T18  who reads a partition on gets every committed record, in order
+T18  a consumer that keeps reading a partition gets every committed record, in order
 
 The rules on reads are those of Jepsen's checker for Kafka.
 """

@@ -284,7 +284,7 @@ def test_rule_36_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_t
         short._truncate_to(Offset(1))
         await stop(cluster, 1)
         await cluster.until(lambda: led(cluster, 3))
-        cluster.mend_all()
+        cluster.reconnect_all()
         await broker(cluster, 1).start()
         await in_sync(cluster)
         assert [(span(cluster, number), problems(cluster, number)) for number in (1, 2, 3)] == [((0, 5), {})] * 3
@@ -300,7 +300,7 @@ def test_rule_36_a_replica_that_missed_the_comparison_asks_before_it_truncates_a
             cluster.cut(1, other, break_streams=True)
         await produce(cluster, 1, acks=1)
         await asyncio.gather(*(broker(cluster, number).kill() for number in (1, 2, 3)))
-        cluster.mend_all()
+        cluster.reconnect_all()
         await in_sync(cluster, 0)
         for number in (2, 3):
             await broker(cluster, number).start()
@@ -327,7 +327,7 @@ def test_an_ordinary_failover_tells_nobody_and_sets_nothing_aside() -> None:
         await produce(cluster, 1, acks=1)
         await cluster.until(lambda: led(cluster, 2))
         epoch = cluster.partition("t", 0).leader_epoch
-        cluster.mend_all()
+        cluster.reconnect_all()
         await in_sync(cluster)
         assert (span(cluster, 1), await set_aside(cluster, 1)) == ((0, 2), [])
         assert cluster.partition("t", 0).leader_epoch == epoch

@@ -86,7 +86,7 @@ def test_rule_15_a_deposed_leader_does_not_tell_a_producer_that_its_acked_batche
         assert not leader_of(cluster, 1)._confirmations.waiting, "requests that have timed out are forgotten"
         waiting = asyncio.create_task(produce(cluster, 1, producer_id=7, base_sequence=2, timeout_ms=600_000))
         await asyncio.sleep(1)
-        cluster.mend_all()
+        cluster.reconnect_all()
         assert (await waiting).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert (await produce(cluster, new_leader(cluster), producer_id=7, base_sequence=2)).error is ErrorCode.NONE
 
@@ -186,7 +186,7 @@ def test_waiters_are_notified_when_the_leadership_ends() -> None:
         await deposed(cluster)
         asked = asyncio.create_task(leader_of(cluster, 1).still_leads(lambda: True))
         await asyncio.sleep(0)
-        cluster.mend_all()
+        cluster.reconnect_all()
         assert not await asked
         await cluster.until(lambda: not led(cluster, 1))
 
@@ -211,7 +211,7 @@ def test_rule_4_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata
         deposed_leader = leader_of(cluster, 1)
         deposed_leader._high_watermark_advanced = advanced.append  # type: ignore[method-assign, assignment]
         deposed_leader.confirm(confirmed.append)
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: not led(cluster, 1))
         assert (advanced, confirmed) == ([], [False])
         assert partition(cluster, 1).config.min_insync_replicas == 1

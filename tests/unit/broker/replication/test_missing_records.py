@@ -79,7 +79,7 @@ def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(tail
         for _ in range(tail):
             assert not (await produce(cluster, 1, acks=1)).error
         await cluster.brokers[BrokerId(1)].kill()
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: led(cluster, 2))
         for _ in range(2):
             assert not (await produce(cluster, 2)).error
@@ -100,7 +100,7 @@ def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(tail
         leader = cluster.partition("t", 0).leader or 0
         for _ in range(0 if tail else 3):
             assert not (await produce(cluster, leader, acks=1)).error
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: {partition(cluster, n).log.log_end_offset for n in (1, 2, 3)} == {1 + (tail or 3)})
         await asyncio.sleep(5)
         assert faults(cluster, 2) == faults(cluster, 3) == [(ProblemKind.RECORDS_LOST, 1, 3)]

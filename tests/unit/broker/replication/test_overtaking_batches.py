@@ -71,7 +71,7 @@ async def lose_the_isr(cluster: ReplicaWorld) -> None:
 
 
 async def find_the_isr(cluster: ReplicaWorld) -> None:
-    cluster.mend_all()
+    cluster.reconnect_all()
     await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
 
 
@@ -162,7 +162,7 @@ def test_rule_17_a_later_leader_has_a_batch_that_comes_too_early_come_again() ->
             assert (await produce(cluster, 2, sequence)).error is ErrorCode.NOT_ENOUGH_REPLICAS
         for sequence in (1, 2, 3, 4):
             assert (await produce(cluster, 2, sequence)).base_offset == sequence
-        cluster.mend_all()
+        cluster.reconnect_all()
 
     simulated(test)
 

@@ -151,7 +151,7 @@ def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_i
         tries: set[int] = set()
         await cluster.until(lambda: tries.update(found._roleless.values()) or len(tries) > 3)
         assert len(found._failure_sender._wanted) <= 1
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
 
     simulated(test)

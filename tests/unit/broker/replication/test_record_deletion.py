@@ -131,7 +131,7 @@ def test_a_silent_replica_is_waited_for_until_the_time_is_up_or_it_is_fenced() -
         assert not waiting.done()
         await cluster.brokers[BrokerId(3)].kill()
         assert await waiting == RecordDeletionOutcome(ErrorCode.NONE, Offset(6))
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.brokers[BrokerId(3)].start()
         await cluster.until(lambda: log_starts(cluster) == [6, 6, 6])
 

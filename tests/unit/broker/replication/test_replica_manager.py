@@ -31,7 +31,7 @@ from klamm.proto.errors import ErrorCode, InvalidRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches, parse_header
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
-from simulator.worlds.replication_oracles import whole_log
+from simulator.worlds.replication_oracles import read_log
 
 _CRC = 17  # its position in a batch; it covers everything after it
 _ATTRIBUTES_LOW_BYTE = 22
@@ -207,7 +207,7 @@ def test_rule_16_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
         retry = asyncio.ensure_future(produce(cluster, 1, timeout_ms=5_000, **sent))
         await asyncio.sleep(0.05)
         assert not retry.done()  # rule 17: a duplicate is acked no sooner than the batch itself
-        cluster.mend_all()
+        cluster.reconnect_all()
         assert (await retry).base_offset == 0
         assert partition(cluster, 1).log.log_end_offset == 1
 
@@ -225,7 +225,7 @@ def test_rule_16_an_isr_that_shrinks_below_the_minimum_leaves_the_outcome_unknow
         assert (await produce(cluster, 1)).error is ErrorCode.NOT_ENOUGH_REPLICAS
         assert (await produce(cluster, 1, acks=1)).error is ErrorCode.NONE
         assert (partition(cluster, 1).log.log_end_offset, partition(cluster, 1).high_watermark) == (2, 0)
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         assert partition(cluster, 1).high_watermark == 2
 
@@ -289,7 +289,7 @@ def test_rule_17_a_new_leader_does_not_take_what_comes_behind_batches_that_it_ne
         for sequence in range(4):
             outcome = await produce(cluster, 2, producer_id=7, base_sequence=sequence)
             assert (outcome.error, outcome.base_offset) == (ErrorCode.NONE, sequence)
-        cluster.mend_all()
+        cluster.reconnect_all()
 
     simulated(test)
 
@@ -302,7 +302,7 @@ def test_rule_2_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
 
         def compare() -> None:
             for number in (1, 2, 3):
-                for data in whole_log(partition(cluster, number).log).values():
+                for data in read_log(partition(cluster, number).log).values():
                     header = parse_header(data)
                     key = (header.base_offset, header.partition_leader_epoch)
                     assert held.setdefault(key, data) == data, key
@@ -316,12 +316,12 @@ def test_rule_2_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
         await produce(cluster, 2, b"kept", b"kept too")
         compare()
         assert {(1, 0), (1, 1)} <= set(held)
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         await produce(cluster, 2, b"last")
         await cluster.until(lambda: len({partition(cluster, number).log.log_end_offset for number in (1, 2, 3)}) == 1)
         compare()
-        assert whole_log(partition(cluster, 1).log) == whole_log(partition(cluster, 2).log)
+        assert read_log(partition(cluster, 1).log) == read_log(partition(cluster, 2).log)
 
     simulated(test)
 
@@ -335,7 +335,7 @@ def test_rule_10_a_leader_without_a_controller_stops_acking() -> None:
         # It is deposed at that time, and learns of it when it can be reached again.
         await cluster.until(lambda: led(cluster, 2))
         assert partition(cluster, 1).high_watermark == 0
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         assert partition(cluster, 1).leader is None
 
@@ -538,7 +538,7 @@ def test_kip_320_a_reader_learns_where_its_history_leaves_the_log() -> None:
         assert (await fetch(cluster, 2, 1, epoch=0)).error is ErrorCode.FENCED_LEADER_EPOCH
         assert (await fetch(cluster, 2, 1, epoch=5)).error is ErrorCode.UNKNOWN_LEADER_EPOCH
         # The deposed leader truncates its own records when it returns.
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.brokers[1].start()  # type: ignore[index]
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         assert partition(cluster, 1).log.log_end_offset == 2
@@ -595,7 +595,7 @@ def test_rule_13_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> 
         assert partition(cluster, 2).log.epoch_cache.entries[-1] == (1, 1)
         assert (await manager(cluster, 2).list_offset(tp, -1, None)).error is ErrorCode.OFFSET_NOT_AVAILABLE
         assert (await fetch(cluster, 2, 0)).records == b""
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: partition(cluster, 2).high_watermark == 1)
         assert (await manager(cluster, 2).list_offset(tp, -1, None)).offset == 1
 
@@ -809,7 +809,7 @@ def test_rule_4_a_replica_that_could_not_start_over_whole_has_its_high_watermark
         assert leader is not None
         leader.advance_log_start_to(Offset(3))
         cluster.brokers[3].disk.fail_next("open", 28, path_end="leader-epoch-checkpoint.tmp")  # type: ignore[index]
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: partition(cluster, 3).log.log_start_offset == 3)
         assert partition(cluster, 3).high_watermark == 3
 
@@ -832,7 +832,7 @@ def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(o
         disk = cluster.brokers[3].disk  # type: ignore[index]
         for _ in range(3):
             disk.fail_next(operation, errno.ENOSPC, path_end=path_end)
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         assert partition(cluster, 3).failure is None
         assert (await produce(cluster, 1, b"d")).base_offset == 3
@@ -956,7 +956,7 @@ def test_a_replica_whose_log_failed_says_so_again_to_whoever_elected_it_meanwhil
         with pytest.raises(KafkaStorageError):
             await partition(cluster, 2).log.flush()
         await cluster.brokers[1].kill()  # type: ignore[index]
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: led(cluster, 3))
 
     simulated(test)
@@ -1032,7 +1032,7 @@ def test_rule_19_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
         assert (await fetch(cluster, 1, 0)).error is ErrorCode.KAFKA_STORAGE_ERROR
         await cluster.until(lambda: led(cluster, 2))
         assert cluster.partition("t", 0).eligible_leader_replicas == (1,)
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
         assert not emptied and not partition(cluster, 1).log.damage
         assert (await fetch(cluster, 2, 0)).error is ErrorCode.NONE
@@ -1201,7 +1201,7 @@ def test_a_replica_that_is_added_is_ticked_for_until_it_is_in_sync() -> None:
         await cluster.until(lambda: len(partition(cluster, 1).leader.state.followers) == 2)  # type: ignore[union-attr]
         await asyncio.sleep(2)
         assert partition(cluster, 1).leader in manager(cluster, 1).partitions._unsettled
-        cluster.mend_all()
+        cluster.reconnect_all()
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1, 2, 3))
         await asyncio.sleep(2)
         assert not manager(cluster, 1).partitions._unsettled

@@ -472,7 +472,7 @@ def test_who_accepts_the_loss_can_replace_a_broker_that_is_gone_with_the_last_co
     cluster.fence(1)
     assert not cluster.reassign("moved", 0, [3]).error_code
     assert cluster.elect("moved", unclean=True) is ErrorCode.NONE
-    cluster.say_whole("moved", 0, 3)
+    cluster.report_intact("moved", 0, 3)
     assert "last copy of deleted-0. " in cluster.unregister(1).error_message
     cluster.delete_topic("deleted")
     assert not cluster.unregister(1).error_code

@@ -27,7 +27,7 @@ def test_a_partition_moves_when_the_last_target_replica_is_in_sync() -> None:
     cluster.alter_isr("a", 0, [1, 2, 3])
     assert cluster.partition("a").reassigning
     assert not cluster.alter_isr("a", 0, [1, 2, 3, 4]).error_code
-    cluster.say_whole("a", 0, 4)
+    cluster.report_intact("a", 0, 4)
     partition = cluster.partition("a")
     assert (partition.replicas, partition.isr, partition.leader) == ((3, 4), (3, 4), 3)
     assert not partition.reassigning
@@ -40,7 +40,7 @@ def test_rule_1_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader()
     cluster.reassign("a", 0, [1, 3])
     assert cluster.partition("a").leader_epoch == 0
     cluster.alter_isr("a", 0, [1, 2, 3])
-    cluster.say_whole("a", 0, 3)
+    cluster.report_intact("a", 0, 3)
     partition = cluster.partition("a")
     assert (partition.replicas, partition.leader, partition.leader_epoch) == ((1, 3), 1, 1)
 
@@ -48,12 +48,12 @@ def test_rule_1_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader()
 def test_rule_39_replicas_are_removed_only_on_the_current_word_of_a_target() -> None:
     cluster = four()
     cluster.reassign("a", 0, [2, 3])
-    cluster.say_whole("a", 0, 2)  # the other target is not in sync
+    cluster.report_intact("a", 0, 2)  # the other target is not in sync
     cluster.alter_isr("a", 0, [1, 2, 3])
-    cluster.say_whole("a", 0, 1)
-    cluster.say_whole("a", 0, 3, epochs_ago=1)
+    cluster.report_intact("a", 0, 1)
+    cluster.report_intact("a", 0, 3, epochs_ago=1)
     assert cluster.partition("a").removing_replicas == (1,)
-    cluster.say_whole("a", 0, 3)
+    cluster.report_intact("a", 0, 3)
     assert cluster.partition("a").replicas == (2, 3)
 
 
@@ -73,7 +73,7 @@ def test_more_and_fewer_replicas() -> None:
     assert cluster.partition("a").replicas == (1, 2, 3)
     assert cluster.partition("a").leader_epoch == 0
     cluster.reassign("a", 0, [2])  # in sync already
-    cluster.say_whole("a", 0, 2)
+    cluster.report_intact("a", 0, 2)
     partition = cluster.partition("a")
     assert (partition.replicas, partition.isr, partition.leader) == ((2,), (2,), 2)
     assert partition.eligible_leader_replicas == ()
@@ -114,7 +114,7 @@ def test_asked_anew_the_target_changes_and_what_was_being_added_goes_last() -> N
     cluster.reassign("a", 0, [3])
     cluster.reassign("a", 0, [4])
     cluster.alter_isr("a", 0, [1, 2, 4])
-    cluster.say_whole("a", 0, 4)
+    cluster.report_intact("a", 0, 4)
     assert cluster.partition("a").replicas == (4,)
 
 
@@ -152,7 +152,7 @@ def test_an_unclean_election_of_all_that_it_waits_for_ends_a_reassignment() -> N
     assert cluster.partition("m").leader is None
     cluster.configure("m", unclean_leader_election_enable="true")
     compare_logs(cluster, {3: 0})
-    cluster.say_whole("m", 0, 3)
+    cluster.report_intact("m", 0, 3)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 
@@ -164,7 +164,7 @@ def test_a_source_that_dies_during_the_move_ends_it_where_unclean_elections_are_
     assert cluster.partition("m").leader == 1
     cluster.fence(1)
     compare_logs(cluster, {3: 0})
-    cluster.say_whole("m", 0, 3)
+    cluster.report_intact("m", 0, 3)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
 
@@ -190,7 +190,7 @@ def test_an_eligible_leader_that_comes_back_ends_the_reassignment_to_it() -> Non
     cluster.fence(2)
     assert cluster.partition("m").eligible_leader_replicas == (1, 2)
     cluster.unfence(1)
-    cluster.say_whole("m", 0, 1)
+    cluster.report_intact("m", 0, 1)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (1, (1,), False)
     assert partition.eligible_leader_replicas == ()  # broker 2 is no longer a replica

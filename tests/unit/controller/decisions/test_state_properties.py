@@ -227,11 +227,11 @@ class ControllerCommands(RuleBasedStateMachine):
 
     @precondition(lambda self: self.data)
     @rule(pick=NUMBERS)
-    def say_whole(self, pick: int) -> None:
+    def report_intact(self, pick: int) -> None:
         partition, _ = self._pick(pick)
         if partition.reassigning and set(partition.target_replicas) <= set(partition.isr):
             topic, number = self._topic_of(pick), partition.partition
-            self._do(lambda: self.cluster.say_whole(topic, number, partition.target_replicas[0]))
+            self._do(lambda: self.cluster.report_intact(topic, number, partition.target_replicas[0]))
             assert not self.cluster.partition(topic, number).reassigning
 
     @precondition(lambda self: self.data)

@@ -163,7 +163,7 @@ def test_rule_40_a_replica_that_has_lost_its_folder_makes_way_for_a_new_one(
             old.damage.examine(0)
         await replace(replicas)
         await world.until(lambda: old.closed, 5)
-        world.mend_all()
+        world.reconnect_all()
         await asyncio.sleep(1)
         await heals(replicas)
 

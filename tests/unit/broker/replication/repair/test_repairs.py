@@ -186,7 +186,7 @@ def test_a_follower_that_needs_what_its_leader_lacks_waits_for_the_repair() -> N
         await replicas.produce()
         await replicas.world.until(lambda: replicas[1].high_watermark == COUNT + 1)
         replicas.damage(1, COUNT)
-        replicas.world.mend_all()
+        replicas.world.reconnect_all()
         await replicas.world.until(lambda: replicas.file(1) == replicas.file(2) == replicas.file(3))
         assert replicas.world.partition("t", 0).leader_epoch == 0
 
@@ -241,7 +241,7 @@ def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(
         assert await replicas.produce(acks=1) is ErrorCode.NONE
         never_committed = bytes(replicas.file(1)[COUNT * SIZE :])
         await world.brokers[BrokerId(1)].kill()
-        world.mend_all()
+        world.reconnect_all()
         await _append_in_new_epochs(replicas, [1, 3])
         await _restart_without_epochs(replicas, COUNT, has_header=has_header)
         assert never_committed not in replicas.file(2)
@@ -269,7 +269,7 @@ def test_rule_37_a_log_that_is_repaired_without_a_leader_is_compared_again(hit: 
         for broker in brokers:
             await broker.start()
         await asyncio.sleep(3)
-        world.mend_all()
+        world.reconnect_all()
         await world.until(lambda: replicas.file(1) == replicas.file(2) == replicas.file(3))
         assert await replicas.offsets(0, world.partition("t", 0).leader or 0) == list(range(COUNT + 3))
 

@@ -348,7 +348,7 @@ def test_a_marker_is_answered_once_all_replicas_in_sync_have_it_and_so_is_a_repe
         await asyncio.sleep(0.1)
         assert not first.done() and not again.done()
         assert cluster.replica(1).last_stable_offset == 0
-        cluster.mend_all()
+        cluster.reconnect_all()
         assert [await first, await again] == [ErrorCode.NONE] * 2
         assert cluster.replica(1).last_stable_offset == 2
 
@@ -439,7 +439,7 @@ def test_a_repeated_marker_of_protocol_1_waits_for_the_replicas_like_the_first()
         repeated = cluster.mark(1, epoch=0, version=1, decision=10)
         await asyncio.sleep(0.1)
         assert not repeated.done()
-        cluster.mend_all()
+        cluster.reconnect_all()
         assert await repeated is ErrorCode.NONE
         assert cluster.replica(1).log.log_end_offset == cluster.replica(1).last_stable_offset == 2
 
@@ -491,7 +491,7 @@ def test_a_marker_that_cannot_be_written_says_so_at_once() -> None:
             cluster.cut(1, other, break_streams=False)
         assert await cluster.mark(1, epoch=2, coordinator_epoch=5) is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         assert await cluster.mark(1, epoch=3, coordinator_epoch=5) is ErrorCode.NOT_ENOUGH_REPLICAS
-        cluster.mend_all()
+        cluster.reconnect_all()
 
     simulated(test)
 

@@ -1,4 +1,4 @@
-"""Rule 45, after the healing: every replica has a whole copy of each committed record, and serves it."""
+"""Rule 45, after the healing: every replica has an intact copy of each committed record, and serves it."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ if TYPE_CHECKING:
     from simulator.oracles import Oracles
 
 
-class Wholeness:
+class Completeness:
     """Looks at the disks, and then reads the logs as a consumer does."""
 
     def __init__(self, oracles: Oracles) -> None:
         self._oracles, self._world, self._damage = oracles, oracles.world, oracles.world.damage
 
-    def is_mended(self, node: BrokerNode, name: str, state: PartitionImage) -> bool:
-        """True if a replica's segments are whole up to its own end, and its broker has nothing left to do about it."""
+    def is_repaired(self, node: BrokerNode, name: str, state: PartitionImage) -> bool:
+        """True if a replica's segments are intact up to its own end, and its broker has nothing left to do about it."""
         replica = _replica(node, state)
         if replica is None:
             return node.broker_id not in state.replicas
         is_busy = any(is_fault(each.kind) and f"{each.topic}-{each.partition}" == name for each in problems_of(node))
         known, files = self._damage.copies.of(state.topic_id_partition), node.disk.files
-        # Nobody repairs what lies below the log start, but the other oracles read whole files.
+        # Nobody repairs what lies below the log start, but the other oracles read entire files.
         if is_busy or any(known.scan(bytes(files[path].data)).garbage_before for path in segments_of(files, name)):
             return False
         return self._flaw(node, replica, state, replica.log.log_end_offset) is None
 
     def what_is_missing(self, lost: Container[TopicIdPartition]) -> str | None:
-        """The first thing that is not whole, in one sentence. Nothing is expected of the partitions in `lost`."""
+        """The first thing that is not intact, in one sentence. Nothing is expected of the partitions in `lost`."""
         image = self._oracles.metadata.image
         hosted = [
             (self._world.brokers[broker_id], state)
