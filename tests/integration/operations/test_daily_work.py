@@ -130,3 +130,18 @@ def test_a_traced_record_is_read_and_a_moved_group_gets_an_offset(klamm_cluster:
         run(sample("migration-offset", {"orders": "traced", "billing": "migrated"}), klamm_cluster)
         assert re.search(r"traced +0 +0 ", run("klamm groups describe migrated", klamm_cluster))
         admin.delete_topics(["traced"])
+
+
+def test_copied_topics_inherit_the_defaults_of_the_migration_guide(klamm_cluster: LocalCluster) -> None:
+    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+        run(sample("migration-defaults"), klamm_cluster)
+        admin.create_topics([NewTopic("copied", 1, 1)])
+        topic, expected = (
+            ConfigResource("TOPIC", "copied"),
+            {("retention.ms", "2592000000"), ("max.message.bytes", "5000000")},
+        )
+        klamm_cluster.wait_until(
+            lambda: {(each.name, each.value) for each in admin.describe_configs([topic])[topic]} >= expected
+        )
+        run("klamm configs alter --delete-config log.retention.ms --delete-config message.max.bytes", klamm_cluster)
+        admin.delete_topics(["copied"])
