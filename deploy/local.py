@@ -91,9 +91,9 @@ class LocalCluster:
         With `registry`, it has a schema registry at `registry_url`. A number says how many instances. This needs
         `pip install 'klamm[registry]'`.
 
-        With `spare=False`, no further cluster is started ahead for a next test. Use it if this one is the only one.
-        A spare is taken over only by a cluster with the same arguments and environment, and without `data_folder`,
-        `secure` or a setting with a path or URL, whose addresses nobody has asked for before its start.
+        With `spare=False`, no further cluster is started ahead for a next test. Use it if this one is the only one. A
+        cluster takes over the spare only if it has the same arguments and environment, and if nobody has asked for its
+        addresses before its start. A cluster with `data_folder`, `secure`, or a setting with a path or URL never does.
         """
         check_operating_system()
         if brokers < 0 or controllers < 1:
@@ -123,7 +123,7 @@ class LocalCluster:
             host=host,
             command=command,
         )
-        # None as long as a spare cluster will do: until the start, unless somebody asks for an address before.
+        # This stays None until the start, so that a spare can be used, unless somebody asks for an address first.
         self._own = None if spare and can_be_spare(self._arguments) else OwnedCluster(self._arguments)
         self._has_successor = False  # a spare has started for the next test
         self._observer: ClusterObserver | None = None
@@ -152,7 +152,7 @@ class LocalCluster:
         finally:
             self.close()
 
-    # --- the whole -----------------------------------------------------------------------------------------------
+    # --- the cluster ---------------------------------------------------------------------------------------------
 
     @property
     def layout(self) -> ClusterLayout:
@@ -201,7 +201,7 @@ class LocalCluster:
 
     @property
     def cluster_settings(self) -> Mapping[str, str]:
-        """Those of the given settings that are set in the running cluster, and not in the files of nodes."""
+        """The given settings that are applied to the running cluster instead of being written to the nodes' files."""
         return self._settings.cluster
 
     @property
@@ -244,13 +244,13 @@ class LocalCluster:
         wait = wait or self._lacks_settings
         try:
             if spare is not None:
-                self._own, is_whole = spare, bool(spare.layout.brokers)
+                self._own, brokers_await_all = spare, bool(spare.layout.brokers)
             else:
-                is_whole = self._owned.order(as_a_whole=wait)
+                brokers_await_all = self._owned.order(await_all_brokers=wait)
                 if takes_part_in_spares:
                     SPARE.prepare(self._arguments)
                 self._owned.await_ready(timeout_s)
-            if wait and not is_whole:
+            if wait and not brokers_await_all:
                 await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
             if self._lacks_settings:
                 self._apply_cluster_settings()

@@ -1,6 +1,6 @@
 """What a LocalCluster owns: ports, a folder, the processes of its nodes, a reaper, and perhaps a control server.
 
-It is apart from LocalCluster so that it can be started before the LocalCluster exists (`spare_cluster.py`).
+It is separate from LocalCluster so that it can be started before the LocalCluster exists (`spare_cluster.py`).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class ClusterArguments(NamedTuple):
-    """The arguments of LocalCluster, checked. Equal ones give the same kind of cluster."""
+    """The validated arguments of LocalCluster. Equal arguments give the same kind of cluster."""
 
     brokers: int
     controllers: int
@@ -55,7 +55,7 @@ class ClusterArguments(NamedTuple):
 
 
 class OwnedCluster:
-    """Call `order`, then `await_ready`, and in any case `close`."""
+    """The resources of one cluster. Call `order`, then `await_ready`, and always `close`."""
 
     def __init__(self, arguments: ClusterArguments) -> None:
         """Reserves the ports, and starts nothing."""
@@ -82,7 +82,7 @@ class OwnedCluster:
 
     @property
     def control(self) -> ControlServer | None:
-        """None unless it is a test cluster."""
+        """The control server, or None if this is not a test cluster."""
         if self._control is None and self.arguments.testing:
             from .control.server import ControlServer  # imported here, while the launcher starts
 
@@ -90,7 +90,7 @@ class OwnedCluster:
         return self._control
 
     def prepare(self) -> None:
-        """Does the part of `order` that starts no node, for a caller that has time before."""
+        """Does the part of `order` that starts no node. A caller that is waiting anyway can do this early."""
         if self._reaper is None:
             LAUNCHER.keep()
             self._use_of_launcher.enter_context(LAUNCHER.use())
@@ -103,21 +103,21 @@ class OwnedCluster:
         self.processes.prepare(down)
         self._prepared = down
 
-    def order(self, *, as_a_whole: bool) -> bool:
+    def order(self, *, await_all_brokers: bool) -> bool:
         """Begins to start all nodes that are down, and does not wait.
 
-        With `as_a_whole`, the brokers of a new cluster are ready only once all are unfenced. Returns True if so.
+        With `await_all_brokers`, the brokers of a new cluster are ready only once all are unfenced. Returns True if so.
         """
         arguments = self.arguments
         is_new = not self._was_ordered and arguments.data_folder is None and arguments.command is node_command
-        as_a_whole = as_a_whole and is_new and arguments.brokers > 0
+        await_all_brokers = await_all_brokers and is_new and arguments.brokers > 0
         self._was_ordered = True
         if not self._prepared:
             self.prepare()
         down, self._prepared = self._prepared, []
-        variables = {AWAITED_BROKERS_VARIABLE: str(arguments.brokers)} if as_a_whole else {}
+        variables = {AWAITED_BROKERS_VARIABLE: str(arguments.brokers)} if await_all_brokers else {}
         self._orders = self.processes.order(down, variables=variables)
-        return as_a_whole
+        return await_all_brokers
 
     def await_ready(self, timeout_s: float) -> None:
         """Waits until the nodes of the last `order` are ready. :raises NodeStartError: one did not get ready"""

@@ -31,7 +31,9 @@ _REMOVALS_MAX: Final = 2
 
 
 def can_be_spare(arguments: ClusterArguments) -> bool:
-    """False if it may matter when the nodes start: they use files of the program, or certificates are made for them."""
+    """True unless the moment of the start may matter, because the nodes read the program's files or need new
+    certificates.
+    """
     values = (*arguments.settings.brokers.values(), *arguments.settings.controllers.values())
     return (
         os.environ.get(VARIABLE) != "0"
@@ -49,7 +51,7 @@ class _Spare(NamedTuple):
 
 
 class SpareCluster:
-    """Any thread may call it."""
+    """Keeps the spare cluster of this program. Any thread may call it."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -76,7 +78,7 @@ class SpareCluster:
         cluster = spare.cluster
         with contextlib.ExitStack() as on_failure:
             on_failure.callback(_discard, cluster)
-            with contextlib.suppress(DeployError, OSError):  # a new start shows whether it is more than bad luck
+            with contextlib.suppress(DeployError, OSError):  # a normal start will show the error if it persists
                 cluster.await_ready(timeout_s)
                 if all(cluster.processes.state(spec) is ProcessState.RUNNING for spec in cluster.layout.members):
                     on_failure.pop_all()
@@ -108,10 +110,11 @@ class SpareCluster:
             if not is_likely or (self._spare is not None and self._spare.kind == kind):
                 return is_likely
             self.discard()
-            with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:  # nobody needs it yet
+            # Errors are ignored, because nobody needs the spare yet.
+            with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:
                 cluster = self._take_prepared(arguments) or OwnedCluster(arguments)
                 on_failure.callback(_discard, cluster)
-                cluster.order(as_a_whole=True)
+                cluster.order(await_all_brokers=True)
                 expiry = threading.Timer(UNUSED_SECONDS_MAX, self._expire, [cluster])
                 expiry.name, expiry.daemon = "klamm-spare-cluster", True
                 expiry.start()
@@ -150,7 +153,9 @@ class SpareCluster:
                 self._reapers.pop().wait()
 
     def forget(self) -> None:
-        """For a fork of this program: the spare and the reapers are its parent's."""
+        """Drops the spare and the reapers without ending them. A fork of this program calls this, because they belong
+        to its parent.
+        """
         self._lock = threading.RLock()
         self._of_parents += [self._spare, self._prepared, self._reapers]  # if freed, they would warn that they run
         self._spare, self._prepared, self._reapers = None, None, []

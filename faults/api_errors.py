@@ -173,7 +173,7 @@ REQUEST_ERRORS: Final = frozenset(
     "FETCH_SESSION_TOPIC_ID_ERROR SHARE_SESSION_NOT_FOUND INVALID_SHARE_SESSION_EPOCH "
     "SHARE_SESSION_LIMIT_REACHED".split()
 )
-"""The errors that are about a group, a producer or a session. Kafka never gives one to some partitions alone."""
+"""The errors about a group, a producer or a session. Kafka never returns them for only some of the partitions."""
 
 _EPOCHS: Final = {"Fetch": 9, "ListOffsets": 4}
 _MEMBER_EPOCHS: Final = {"OffsetCommit": 9, "OffsetFetch": 9, "TxnOffsetCommit": 6}

@@ -21,7 +21,7 @@ _ENDS_BY_ITSELF: Final = frozenset(
 
 
 class RequestFilter(TypedDict, total=False):
-    """What requests can be selected by, apart from their API."""
+    """The filters that select requests, besides their API."""
 
     topic: str | None
     partition: int | None
@@ -60,7 +60,7 @@ class Selector:
         return self.api in REGISTRY_APIS or self.subject is not None
 
     def matches(self, request: SeenRequest) -> bool:
-        """True if the request is of this kind. The counts play no part."""
+        """True if the request matches the filters. `nth`, `times` and `rate` are not considered."""
         return (
             self.api in (None, request.api)
             and self.broker in (None, request.broker)
@@ -76,11 +76,13 @@ class Selector:
         )
 
     def selects(self, topic: str | None, partition: int | None) -> bool:
-        """True if the fault is aimed at this part of a request. A part about a whole topic has all its partitions."""
+        """True if the fault is aimed at this part of a request. A part that names only a topic covers all its
+        partitions.
+        """
         return self.topic in (None, topic) and (partition is None or self.partition in (None, partition))
 
     def as_code(self) -> str:
-        """Such as `klamm.on("Produce", nth=2)`."""
+        """Returns the selector as code, such as `klamm.on("Produce", nth=2)`."""
         return f"klamm.on({_arguments(self, positional=('api',))})"
 
 
@@ -121,7 +123,7 @@ class Action:
         return self.after_work or self.kind in ("lose_response", "no_response", "throttle")
 
     def as_code(self) -> str:
-        """Such as `error("NOT_COORDINATOR")`."""
+        """Returns the action as code, such as `error("NOT_COORDINATOR")`."""
         positional = ("record",) if self.interrupts else ("error", "seconds")
         return f"{self.kind}({_arguments(self, positional=positional, without='kind')})"
 
@@ -135,7 +137,9 @@ class FaultRule:
 
     @property
     def fails_whole_response(self) -> bool:
-        """For `error`: it was asked for, or the error is one that is never about a partition."""
+        """True if the error applies to the entire response, because the test asked for that or because it is never
+        about a partition.
+        """
         return self.action.whole_response or self.action.error in REQUEST_ERRORS
 
     def fails(self, topic: str | None, partition: int | None) -> bool:

@@ -26,7 +26,7 @@ SET_FAULTS: Final = "set_faults"
 RELEASE: Final = "release"
 FLUSH: Final = "flush"
 ADVANCES_FILE: Final = ".time-advances"
-"""Brokers keep it beside the server's socket, once a test has moved time."""
+"""The file beside the server's socket in which brokers record how far a test has moved time."""
 CLIENT_FINDINGS: Final = "client_findings"
 CLOSED_CONNECTIONS: Final = "closed_connections"
 
@@ -36,7 +36,7 @@ _VALUES: Final = {SeenRequest: attrgetter(*_REQUEST_FIELDS), SeenPartition: attr
 
 
 def _plain(value: Any) -> Any:
-    """Requests are many, so they go without the names of their fields."""
+    """Converts a value for JSON. Requests are frequent, so they are encoded without the names of their fields."""
     values = _VALUES.get(type(value))
     return asdict(value) if values is None else values(value)
 
@@ -45,12 +45,12 @@ _ENCODER: Final = json.JSONEncoder(separators=(",", ":"), default=_plain, check_
 
 
 def encode(*message: Any) -> bytes:
-    """One line. It may contain requests and rules, which `request_of` and `rule_of` restore."""
+    """Encodes a message as one line. It may contain requests and rules, which `request_of` and `rule_of` restore."""
     return _ENCODER.encode(message).encode() + b"\n"
 
 
 def id_prefix(broker_id: int, pid: int) -> str:
-    """How the ids of the requests to one run of a broker begin."""
+    """Returns the prefix of the request ids for one run of a broker."""
     return f"{broker_id}.{pid}."
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 REGISTRY_ID: Final = 0
-"""In place of a broker's id, for every instance of the registry."""
+"""Every instance of the registry uses this in place of a broker id."""
 
 _SUBJECT: Final = "(?P<subject>[^/]+)"
 _VERSIONS: Final = f"/subjects/{_SUBJECT}/versions"
@@ -26,11 +26,11 @@ REGISTRY_APIS: Final[Mapping[str, str]] = {
     "SetSchemaConfig": f"(PUT|DELETE) /(config|mode)(/{_SUBJECT})?",
     "GetAssociations": "GET /associations/.+",
 }
-"""A pattern for the method and the path of each."""
+"""The pattern of the HTTP method and path for each API."""
 
 
 def registry_api_of(method: str, path: str) -> tuple[str, str | None] | None:
-    """The name of a request and its subject, both as in the path. None for others, such as those for metrics."""
+    """Returns the API name and the subject of a request. Other requests, such as those for metrics, give None."""
     line = f"{method} {re.sub('^/contexts/[^/]+(?=/.)', '', path).rstrip('/')}"
     for api, pattern in REGISTRY_APIS.items():
         if found := re.fullmatch(pattern, line):

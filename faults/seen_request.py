@@ -63,7 +63,7 @@ class SeenRequest:
     broker: int
     """0 for the schema registry."""
     connection: int
-    """Tells the connections to one broker apart."""
+    """Identifies the connection among those to the same broker."""
     api: str
     """Kafka's name, such as "Produce". A gRPC call has the name of the Kafka request that does the same.
     Requests to the schema registry have names such as "RegisterSchema"."""
@@ -99,7 +99,7 @@ class SeenRequest:
     outcome: Outcome = "answered"
     """One of "pending", "answered", "request_lost", "response_lost" and "unanswered" (acks=0, or the client left)."""
     id: str = ""
-    """Distinct in the cluster. It stays the same when a pending request ends."""
+    """Unique in the cluster. It stays the same when a pending request ends."""
 
     @property
     def is_for_registry(self) -> bool:
@@ -113,7 +113,7 @@ class SeenRequest:
 
     @property
     def is_routine(self) -> bool:
-        """True for what clients send all the time while nothing happens: empty fetches, and heartbeats without news."""
+        """True for requests that idle clients send all the time: empty fetches, and heartbeats that change nothing."""
         if self.error or self.fault:
             return False
         if self.api in ("Fetch", "ShareFetch"):

@@ -1,5 +1,6 @@
-"""Which clients are gone, by the brokers' reports of their last requests (`broker/faults/time_travel/clients.py`).
-Pure.
+"""Decides which clients are gone, from the brokers' reports of their last requests. Pure.
+
+`broker/faults/time_travel/clients.py` makes the reports.
 """
 
 from __future__ import annotations
@@ -8,7 +9,8 @@ from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 HEARTBEAT_MS_MAX: Final = 7_000
-"""Within this time a healthy member finds its new coordinator and sends a heartbeat. They send one every 3 to 5 s."""
+"""Within this time a healthy member finds its new coordinator and sends a heartbeat. Members send one every 3 to 5 s.
+"""
 
 Member = tuple[str, str]
 """Group id and member id."""

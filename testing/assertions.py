@@ -60,8 +60,8 @@ class Assertions:
     ) -> None:
         """Asserts that the results are in the order of their sources. With one side only, its identities must rise.
 
-        `by` gets a result and returns what has an order of its own, such as its key. Records of different partitions
-        are never compared, and of repeated results only the first.
+        `by` maps a result to a group, such as its key, and the order is checked within each group. Records of different
+        partitions are never compared, and a repeated result is compared only the first time.
 
         :raises AssertionError: such as "invoice 3 came after invoice 5"
         """
@@ -108,7 +108,7 @@ def _item(each: Any, identity: Reader, by: Reader | None) -> Item:
 
 
 def _content(each: Any) -> Any:
-    """The value as `Topic.seed` would have got it."""
+    """Returns a record's value in the form in which `Topic.seed` would have received it."""
     if not isinstance(each, Record):
         return each
     for form in ("json", "text"):

@@ -21,11 +21,14 @@ from ..deploy.machine.settings import sort_settings
 from ..deploy.machine.standing_cluster import StandingCluster, free_registry_port, load_test_cluster, lock
 
 _STARTING: Final = threading.Lock()
-"""The lock of the folder refuses a second thread, and this one lets it wait."""
+"""Makes a second thread wait for its turn. The lock of the folder would refuse it instead."""
 
 
 class AttachedCluster(LocalCluster):
-    """It owns nothing: the nodes outlive it, also those that it starts, and other programs may use them meanwhile."""
+    """A running cluster that this program does not own.
+
+    Its nodes outlive this object, even those that it starts, and other programs may use them at the same time.
+    """
 
     def __init__(self, folder: str | Path, folder_option: str = "") -> None:
         """:raises ClusterStateError: the folder has no test cluster, or it is not running"""

@@ -1,4 +1,4 @@
-"""A record that a program does not expect, as a value. Pure."""
+"""Describes a record that a program does not expect. Pure."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VALUES: Final[dict[str, bytes | None]] = {
     "empty": b"",
     "no_fields": b"{}",
 }
-"""The other kinds are copies of a good record."""
+"""The values of the bad records. The kinds that are missing here are copies of a good record."""
 
 
 @dataclass(frozen=True, slots=True)

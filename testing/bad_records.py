@@ -11,13 +11,13 @@ _KEY = b"klamm-bad-record"
 
 
 class BadRecords:
-    """One for each kit."""
+    """Puts bad records among those that a test writes. Each kit has one."""
 
     def __init__(self, write: Callable[..., object]) -> None:
-        """`write` is `KitClient.write` with its time-out given."""
+        """`write` is `KitClient.write` with its timeout given."""
         self._write = write
         self.waiting: list[BadRecord] = []
-        """Each is written when its topic is next seeded."""
+        """The bad records that will be written when their topic is next seeded."""
         self.seeded: dict[str, None] = {}
         """The topics that were seeded, in that order."""
 
@@ -29,20 +29,22 @@ class BadRecords:
         if any(record.kind == "aborted" for record in due):
             self._write(topic, [first], aborted=True)
         return [
-            first if each.kind == "duplicate" else _spoiled(first, each.kind) for each in due if each.kind != "aborted"
+            first if each.kind == "duplicate" else _bad_copy(first, each.kind) for each in due if each.kind != "aborted"
         ]
 
     def write(self, topic: str, partition: int, kind: str | None) -> None:
         """Writes one of `VALUES` now."""
-        seed = _spoiled(Seed(None, _KEY, [], partition, None), kind)
+        seed = _bad_copy(Seed(None, _KEY, [], partition, None), kind)
         self._write(topic, [seed], aborted=False)
 
     def forget(self) -> None:
-        """For the next test."""
+        """Clears the state for the next test."""
         self.waiting, self.seeded = [], {}
 
 
-def _spoiled(good: Seed, kind: str | None) -> Seed:
-    """With the key of a good record, a null would rightly delete what that one stands for."""
+def _bad_copy(good: Seed, kind: str | None) -> Seed:
+    """Makes a bad record from a good one. It gets another key, because a null with the same key would be a valid
+    tombstone.
+    """
     key = None if good.key is None else _KEY
     return good._replace(value=VALUES[kind or "malformed"], key=key, headers=[*good.headers, (HEADER, b"")])

@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from ..client.structs import TopicInfo
 
 _REMOVALS_MAX: Final = 3
-"""How often the members of a group are removed before they count as still running."""
+"""How many times the members of a group are removed before they count as still running."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Kept:
-    """What was there at one moment, and outlives the tests."""
+    """A snapshot of what the cluster had at one moment. Cleaning leaves it in place."""
 
     topics: frozenset[str] = frozenset()
     groups: frozenset[str] = frozenset()
@@ -45,9 +45,9 @@ class Baseline:
     """What a cluster has between two tests."""
 
     kept: list[Kept]
-    """The last one counts. The first is the new cluster."""
+    """Only the last snapshot applies. The first one describes the new cluster."""
     empty_topics: dict[str, NewTopic] = field(default_factory=dict)
-    """They are there, without records."""
+    """The topics that exist, without records, at the start of each test."""
 
 
 def snapshot(client: KitClient, baseline: Baseline) -> Kept:
@@ -70,7 +70,8 @@ def clean(client: KitClient, baseline: Baseline) -> None:
 def user_topics(client: KitClient) -> list[TopicInfo]:
     """All topics but those of the brokers, such as __consumer_offsets, and that of the cluster's schema registry."""
     topics = client.admin.describe_topics()
-    of_registry = SCHEMAS_TOPIC if client.cluster.layout.registries else None  # now: it may have started meanwhile
+    # Checked each time, because the registry may have started since.
+    of_registry = SCHEMAS_TOPIC if client.cluster.layout.registries else None
     return [topic for topic in topics if not topic.is_internal and topic.name != of_registry]
 
 
@@ -80,7 +81,7 @@ def group_ids(admin: Admin) -> set[str]:
 
 
 def shapes(admin: Admin, topics: Collection[TopicInfo]) -> dict[str, NewTopic]:
-    """Returns what would create these topics again."""
+    """Returns the descriptions from which these topics can be created again."""
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
     configs = admin.describe_configs(resources)
     return {
@@ -100,7 +101,9 @@ def _abort_transactions(client: KitClient) -> object:
 
 
 def _delete_group(admin: Admin, name: str) -> bool:
-    """Removes members whose consumers the test has not closed, too. Returns False if they keep coming back."""
+    """Deletes a group, after removing members whose consumers the test has not closed. Returns False if they keep
+    coming back.
+    """
     for _ in range(_REMOVALS_MAX):
         try:
             admin.delete_consumer_groups([name])
@@ -115,7 +118,7 @@ def _delete_group(admin: Admin, name: str) -> bool:
 
 
 def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
-    """Returns False if there was nothing to do."""
+    """Deletes and recreates topics to match the baseline. Returns False if there was nothing to do."""
     admin, kept = client.admin, baseline.kept[-1].topics
     present = [topic for topic in user_topics(client) if topic.name not in kept]
     unused = _unused(client, [topic for topic in present if topic.name in baseline.empty_topics], baseline.empty_topics)
@@ -127,7 +130,7 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
     if missing:
         try:
             admin.create_topics(missing, CHANGE_TIMEOUT_MS)
-        except TopicAlreadyExistsError:  # a producer that lives longer than a test was quicker
+        except TopicAlreadyExistsError:  # a producer that outlives the test has created the topic first
             client.await_metadata()
             for topic in missing:
                 ensure_topic(client, topic.name, topic.num_partitions, None, topic.topic_configs)
@@ -135,7 +138,7 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
 
 
 def _unused(client: KitClient, topics: Collection[TopicInfo], wanted: Mapping[str, NewTopic]) -> set[str]:
-    """The topics that are as they would be if they were created again."""
+    """Returns the topics that need not be recreated, because they are still empty and unchanged."""
     found = shapes(client.admin, topics)
     return {
         topic.name

@@ -26,7 +26,7 @@ class Rules:
     """The rules of a running cluster."""
 
     settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """By the id of a broker, and "" for all."""
+    """The settings by broker id. The key "" holds the defaults for all brokers."""
     quotas: Mapping[Entity, Mapping[str, float | None]] = field(default_factory=dict)
     acls: frozenset[AccessControlEntry] = frozenset()
     users: frozenset[str] = frozenset()
@@ -36,7 +36,7 @@ class Rules:
 
 
 def first_rules(cluster: LocalCluster) -> Rules:
-    """The rules of a new cluster. They are known without a question."""
+    """Returns the rules of a new cluster, without asking it."""
     return Rules({_ALL_BROKERS: cluster.cluster_settings})
 
 
@@ -68,7 +68,10 @@ def read_rules(client: KitClient) -> Rules:
 
 
 def restore_rules(client: KitClient, wanted: Rules) -> None:
-    """Changes what differs. Users are only removed. :raises KafkaError: a broker does not answer"""
+    """Changes back whatever differs. Added users are removed, but removed users are not restored.
+
+    :raises KafkaError: a broker does not answer
+    """
     admin, present = client.admin, read_rules(client)
     settings, quotas = changes(present.settings, wanted.settings), changes(present.quotas, wanted.quotas)
     if settings:
@@ -97,7 +100,7 @@ def restore_rules(client: KitClient, wanted: Rules) -> None:
 def changes(
     present: Mapping[Owner, Mapping[str, T]], wanted: Mapping[Owner, Mapping[str, T]]
 ) -> dict[Owner, dict[str, T | None]]:
-    """What must be set, and with None removed, to get from the present values to the wanted ones. Pure."""
+    """Returns the changes that turn the present values into the wanted ones. None removes a value."""
     found: dict[Owner, dict[str, T | None]] = {}
     for owner in {*present, *wanted}:
         old, new = present.get(owner, {}), wanted.get(owner, {})

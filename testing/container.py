@@ -31,7 +31,7 @@ REGISTRY_PORT: Final = 8081
 REGISTRY_HTTP_PORT: Final = 9405
 
 _ADDRESSES: Final = "/dev/shm/addresses"  # writable in every container
-_LOOK_SECONDS: Final = 0.1
+_POLL_SECONDS: Final = 0.1
 _RESPONSE_SECONDS: Final = 5
 
 
@@ -55,19 +55,22 @@ class KlammContainer(DockerContainer):
         return self.with_env("KLAMM_REGISTRY", "true").with_exposed_ports(REGISTRY_PORT, REGISTRY_HTTP_PORT)
 
     def get_registry_url(self) -> str:
-        """For programs outside of containers. :raises RuntimeError: the container has no registry"""
+        """Returns the registry's URL for programs outside of containers.
+
+        :raises RuntimeError: the container has no registry
+        """
         if REGISTRY_HTTP_PORT not in self._health_ports:
             raise RuntimeError("this container has no schema registry; use KlammContainer(registry=True)")
         return f"http://{self._address(REGISTRY_PORT)}"
 
     @property
     def kafka_bootstrap_servers(self) -> str:
-        """For every Kafka client outside of containers."""
+        """The address for Kafka clients outside of containers."""
         return self._address(KAFKA_PORT)
 
     @property
     def bootstrap_servers(self) -> str:
-        """For Klamm's own clients outside of containers."""
+        """The address for Klamm's own clients outside of containers."""
         return self._address(GRPC_PORT)
 
     @property
@@ -77,7 +80,7 @@ class KlammContainer(DockerContainer):
 
     @property
     def inside_bootstrap_servers(self) -> str:
-        """For Kafka clients in other containers of the same network."""
+        """The address for Kafka clients in other containers on the same network."""
         return f"{self._hostname}:{INSIDE_PORT}"
 
     def get_bootstrap_server(self) -> str:
@@ -124,7 +127,7 @@ class KlammContainer(DockerContainer):
                 if container.status == "exited":
                     raise RuntimeError(f"the node in the container has ended:\n{log}")
                 raise TimeoutError(f"not ready after {timeout} s: {missing}\n{log}")
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
 
     @property
     def _hostname(self) -> str:
@@ -135,7 +138,7 @@ class KlammContainer(DockerContainer):
 
 
 def _missing(url: str) -> str | None:
-    """What keeps the node from being ready, or None."""
+    """Returns the reason why the node is not ready, or None."""
     try:
         with urlopen(url, timeout=_RESPONSE_SECONDS):
             return None

@@ -35,14 +35,14 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _RECONNECT_SECONDS_MAX: Final = 10.0
 
 
 class _Commands(socketserver.ThreadingUnixStreamServer):
     daemon_threads = True
     request_queue_size = 128
-    timeout = _LOOK_SECONDS
+    timeout = _POLL_SECONDS
     control: ControlServer
     interruptions: _Interruptions
 
@@ -76,7 +76,7 @@ class _Call(socketserver.StreamRequestHandler):
 
 
 class _Interruptions:
-    """Carries out the faults that need a kit, for commands that have ended by then. See `RemoteControl`."""
+    """Carries out the faults that need a kit, on behalf of commands that have already exited. See `RemoteControl`."""
 
     METHODS: Final = ("add_interruption", "wait_for_interruption", "end_interruptions")
 
@@ -133,14 +133,16 @@ def main() -> int:
 
 
 def _await_brokers(cluster: StandingCluster, control: ControlServer) -> None:
-    """Brokers that have outlived an earlier control process connect again. Until then, no fault would reach them."""
+    """Waits until the brokers that have outlived an earlier control process reconnect. Until then, no fault would reach
+    them.
+    """
     running = sum(cluster.processes.state(spec) is ProcessState.RUNNING for spec in cluster.layout.brokers)
     running += any(cluster.processes.state(spec) is ProcessState.RUNNING for spec in cluster.layout.registries)
     poll(lambda: len(control.call(FLUSH)) >= running, deadline=monotonic() + _RECONNECT_SECONDS_MAX)
 
 
 def _identity(path: Path) -> int | None:
-    """No other file gets this inode while the socket is open."""
+    """Returns what identifies the socket's file. No other file gets its inode while the socket is open."""
     try:
         return path.stat().st_ino
     except OSError:

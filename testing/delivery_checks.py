@@ -22,9 +22,9 @@ class DeliveryError(AssertionError):
     def __init__(self, message: str, *, only_lost: bool = False, only_surplus: bool = False) -> None:
         super().__init__(message)
         self.only_lost = only_lost
-        """Results are missing, and there is none that should not be there."""
+        """True if results are missing, and none is unexpected."""
         self.only_surplus = only_surplus
-        """There are results that should not be there, and none is missing."""
+        """True if there are unexpected results, and none is missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class Side:
     """The sources or the results."""
 
     name: str
-    """As in "orders": messages call one of them "order"."""
+    """A plural such as "orders". Messages call a single item "order"."""
     items: Sequence[Item]
 
     @property

@@ -40,7 +40,9 @@ def variables_for(addresses: Addresses, templates: Mapping[str, str]) -> dict[st
 
 
 def login_variables(layout: ClusterLayout) -> dict[str, str]:
-    """The login of Klamm's client: that of the user "app", or none in place of one that is for another cluster."""
+    """Returns the variables for the login of Klamm's client. They name the user "app", or clear a login that is meant
+    for another cluster.
+    """
     from ..deploy.machine.client_settings import settings_path
 
     return {LOGIN_VARIABLE: str(settings_path(layout.folder, "klamm")) if layout.is_secure else ""}

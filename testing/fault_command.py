@@ -1,4 +1,4 @@
-"""A fault as the command that adds it to a cluster that was started with `klamm up --testing`."""
+"""Formats a fault as the command that adds it to a cluster started with `klamm up --testing`."""
 
 from __future__ import annotations
 

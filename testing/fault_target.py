@@ -59,7 +59,7 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="lose_response"))
 
     def no_response(self) -> Added:
-        """Does what was asked, and stays silent on this connection until the client gives up."""
+        """Does what was asked, and stays silent on this connection until the client closes it."""
         return self._aim(Action(kind="no_response"))
 
     def delay(self, seconds: float, *, after_work: bool = False) -> Added:
@@ -73,7 +73,7 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="late", seconds=seconds))
 
     def throttle(self, seconds: float) -> Added:
-        """Responds with this throttle time, and serves the connection no further for so long, as a quota does."""
+        """Responds with this throttle time, and pauses the connection for that long, as a quota does."""
         __tracebackhide__ = True
         return self._aim(Action(kind="throttle", seconds=seconds))
 

@@ -28,7 +28,9 @@ class Faults:
         self._added: list[Fault] = []
         self._targets: list[FaultTarget[Any]] = []
         self.are_all_optional = False
-        """Until `forget`. The explorer's faults may take the requests that those of the test are aimed at."""
+        """If True, unfired faults do not fail the test, until `forget`. The explorer's faults may take the requests
+        that the test's own are aimed at.
+        """
 
     def add(self, rule: FaultRule, program: Program | None = None) -> Fault:
         """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
@@ -44,7 +46,9 @@ class Faults:
         return fault
 
     def expect_action(self, target: FaultTarget[Added]) -> FaultTarget[Added]:
-        """Returns the target. If it gets no action, the test has forgotten one, and would pass without any fault."""
+        """Remembers and returns the target. If it never gets an action, the test fails, because it would otherwise pass
+        without any fault.
+        """
         self._targets.append(target)
         return target
 
@@ -75,7 +79,7 @@ class Faults:
             each.remove()
 
     def end_own(self) -> None:
-        """Removes those that this kit has added, in a cluster that others use as well."""
+        """Removes only the faults that this kit has added. This is for a cluster that others use as well."""
         with contextlib.suppress(ClusterStateError, ValueError):  # the cluster was stopped, and its faults are gone
             for each in self._added:
                 each.remove()
@@ -91,7 +95,9 @@ class Faults:
 
 
 def slow_broker(broker: int, seconds: float) -> FaultRule:
-    """Only requests of clients wait, so the broker stays in touch with the cluster and keeps its leaderships."""
+    """Returns the rule for a slow broker. Only requests of clients wait, so the broker stays in the cluster and keeps
+    its leaderships.
+    """
     return FaultRule(Selector(broker=broker, times=None), Action(kind="delay", seconds=seconds))
 
 
@@ -108,7 +114,7 @@ class AsyncFault(Twin[Fault]):
         return repr(self._fault)
 
     def __await__(self) -> Generator[Any, None, Self]:
-        """It is in force already. Awaiting it is allowed, as with everything else of `klamm.aio`."""
+        """Returns the fault, which is already active. It can be awaited like everything else in `klamm.aio`."""
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:

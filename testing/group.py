@@ -103,7 +103,7 @@ class Group:
         count = "" if members is None else f" with {_members(members)}"
         found = self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
         # A consumer that resets to "latest" would miss what the test seeds before it has looked up the end. One that is
-        # not being polled never does, so this is not worth a time-out.
+        # not being polled never does, so this is not worth a timeout.
         poll(lambda: self._have_positions(found), deadline=monotonic() + min(timeout_s, _POSITIONS_SECONDS_MAX))
         return found
 
@@ -144,9 +144,9 @@ class Group:
         return not requests or all((each.client_id, *name) in known for each in members for name in each.assignment)
 
     def rebalance(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
-        """Begins a rebalance, in which the members give up their partitions and get them again. Each learns of it
-        with its next heartbeat; `wait_stable` waits for the end. With a cooperative assignor of the classic protocol,
-        they join again and keep their partitions.
+        """Begins a rebalance, in which the members' partitions are revoked and assigned again. Each learns of it with
+        its next heartbeat; `wait_stable` waits for the end. With a cooperative assignor of the classic protocol, they
+        join again and keep their partitions.
 
         :raises ClusterStateError: the group has no members, or is a share group
         """
@@ -169,7 +169,7 @@ class Group:
             raise ClusterStateError(f"group {self.name!r} has no member with the client id {client!r}, only {others}")
 
     def _disturb(self, command: str, client: str | None, timeout_s: float) -> list[str]:
-        """Returns the client ids of the members before."""
+        """Sends a command to the group's coordinator. Returns the client ids that the members had before it."""
         __tracebackhide__ = True
 
         def look() -> list[str] | NotYet:
@@ -210,7 +210,7 @@ class Group:
         return [TopicPartition(topic.name, each.partition) for topic in topics for each in topic.partitions]
 
     def _behind(self, partition: TopicPartition, committed: int | None) -> str | None:
-        """None if no record is left for the group in this partition."""
+        """Describes what the group has left to read in this partition, or returns None if there is nothing."""
         bounds = self._client.bounds(partition)
         start, stable, end = (
             max(committed or 0, bounds.log_start_offset),
@@ -238,7 +238,9 @@ class Group:
         return False
 
     def _may_read_aborted_records(self) -> bool:
-        """Else a test that expects its program to skip them could pass before the program has got to them."""
+        """True if the group may read aborted records. The wait must then include them, or a test that expects its
+        program to skip them could pass too early.
+        """
         requests = self._client.requests()
         clients = {each.client for each in requests if each.group == self.name}
         levels = {each.isolation_level for each in requests if each.api == "Fetch" and each.client in clients}

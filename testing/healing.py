@@ -1,4 +1,4 @@
-"""Brings back the nodes that a test has killed, paused or cut off, and waits until the cluster is whole again."""
+"""Brings back the nodes that a test has killed, paused or cut off, and waits until the cluster is healthy."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
 
 def revive_nodes(cluster: LocalCluster) -> bool:
-    """Lets every node run and reach the others. Returns False if they all did.
+    """Starts, resumes and reconnects nodes as needed. Returns False if none needed it.
 
     :raises DeployError: a node does not start
     """
     was_broken = False
     # A node can be both paused and cut off, and the first hides the second.
-    for state, mend in ((ProcessState.PAUSED, cluster.resume), (ProcessState.CUT_OFF, cluster.reconnect)):
+    for state, restore in ((ProcessState.PAUSED, cluster.resume), (ProcessState.CUT_OFF, cluster.reconnect)):
         for spec in cluster.layout.members:
             if cluster.state_of(spec) is state:
-                mend(spec.name)
+                restore(spec.name)
                 _await_end_of(cluster, spec, state)
                 was_broken = True
     if any(cluster.state_of(spec) is ProcessState.DOWN for spec in cluster.layout.members):

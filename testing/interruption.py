@@ -1,4 +1,5 @@
-"""Faults in which something happens around a request: its program is killed, its group rebalances, its broker dies.
+"""Faults that trigger an event during a request, such as killing its program, rebalancing its group or killing its
+broker.
 
 The broker only holds the request. A thread of the test's process then does the rest, and lets the request go.
 """
@@ -22,10 +23,12 @@ from .program import Program
 from .programs import Programs
 from .topic import Topic
 
-_LOOK_SECONDS: Final = 0.02
+_POLL_SECONDS: Final = 0.02
 _HEARTBEATS: Final = ("Heartbeat", "ConsumerGroupHeartbeat", "StreamsGroupHeartbeat")
 _HEARTBEAT_SECONDS_MAX: Final = 3.5
-"""Clients send one every three seconds. It may be stuck behind the held request, and is then served right after it."""
+"""How long to wait for a heartbeat. Clients send one every three seconds. If it is stuck behind the held request, it is
+served right after it.
+"""
 _ACK_SECONDS_MAX: Final = 5.0
 _ALONE_SECONDS: Final = 0.2
 """How long a broker that is about to be lost goes on without the others."""
@@ -53,9 +56,9 @@ class Interruption(Fault):
         self._thread.join()
 
     def _hit(self, hits: int) -> SeenRequest | None:
-        request = self._control.wait_for_hit(self.id, hits, _LOOK_SECONDS)
+        request = self._control.wait_for_hit(self.id, hits, _POLL_SECONDS)
         if request is not None and self._done < hits:
-            pause(_LOOK_SECONDS)
+            pause(_POLL_SECONDS)
         if self.problem is not None:
             raise ClusterStateError(self.problem)
         return request if self._done >= hits else None
@@ -91,7 +94,9 @@ class Interruption(Fault):
         self.release()
 
     def _rebalance(self, request: SeenRequest) -> None:
-        """A quick test would be over before the next heartbeat tells the members, so the request waits for that."""
+        """Begins a rebalance, and holds the request until a heartbeat has told the members. A quick test would
+        otherwise be over before that.
+        """
         groups = self._groups_of(request, with_queues=False)
         for group in groups:
             Group(self._client, group).rebalance()
@@ -132,7 +137,8 @@ class Interruption(Fault):
                 deadline=monotonic() + _ACK_SECONDS_MAX,
             )
         # A request counts as answered before its response is written. If that died with the broker, the client would
-        # send the records again, and none would be lost. The round trip waits for a broker that did not run meanwhile.
+        # send the records again, and none would be lost. The round trip makes sure that the broker has had time to
+        # write.
         pause(_ALONE_SECONDS)
         self._control.requests()
         self._kill_broker(request)
@@ -144,7 +150,9 @@ class Interruption(Fault):
         self.release()
 
     def _groups_of(self, request: SeenRequest, *, with_queues: bool = True) -> list[str]:
-        """A produce request names no group, so it stands for all that have members."""
+        """Returns the groups that a request is about. A produce request names none, so it stands for all groups with
+        members.
+        """
         if request.group is not None:
             return [request.group]
         listed = self._client.admin.list_consumer_groups()

@@ -27,7 +27,7 @@ _PARTITIONS_SHOWN_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetter:
-    """A job that a queue has given up. `topic`, `partition` and `offset` are those of the job."""
+    """A job that a queue has dead-lettered. `topic`, `partition` and `offset` are those of the original job."""
 
     topic: str
     partition: int
@@ -35,7 +35,7 @@ class DeadLetter:
     delivery_count: int
     reason: str
     record: Record
-    """In the dead-letter topic, with the job's key, value and headers: `letter.record.json`."""
+    """The record in the dead-letter topic, with the job's key, value and headers, as in `letter.record.json`."""
 
 
 class Queue:
@@ -58,7 +58,7 @@ class Queue:
         return wait_for(lambda: self._look()[1], f"the coordinator of queue {self.name!r}")
 
     def wait_drained(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
-        """Waits until every job is accepted or given up, and all dead letters are written.
+        """Waits until every job is accepted or archived, and all dead letters are written.
 
         :raises WaitTimeoutError: says which jobs are left, and why
         """
@@ -87,7 +87,7 @@ class Queue:
         return self._client.waits.wait_for(look, f"queue {self.name!r} to have {count_of(count, 'member')}", timeout_s)
 
     def dead_letters(self) -> list[DeadLetter]:
-        """Returns the jobs that were given up so far, by topic, partition and offset. Call `wait_drained` first.
+        """Returns the dead letters so far, sorted by topic, partition and offset. Call `wait_drained` first.
 
         :raises ClusterStateError: the queue has no dead-letter topic
         """
@@ -122,7 +122,7 @@ class Queue:
         return group, {} if group is None else self._client.admin.list_share_group_offsets(self.name)
 
     def _left(self, partition: TopicPartition, offsets: ShareOffsets) -> str | None:
-        """None if no job is left in the partition."""
+        """Describes the jobs that are left in the partition, or returns None if there are none."""
         if offsets.lag is None or offsets.end_offset is None:
             return "its leader does not answer"
         if offsets.lag:

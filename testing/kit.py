@@ -51,7 +51,7 @@ TEST_SETTINGS: Final[Mapping[str, object]] = {
     "transaction.state.log.num.partitions": 3,
     "group.share.min.record.lock.duration.ms": 1_000,
 }
-"""They make tests quick, and change nothing that a client relies on."""
+"""These settings make tests faster, and change nothing that a client relies on."""
 
 
 class Kit(Assertions):
@@ -170,7 +170,7 @@ class Kit(Assertions):
         return self._registry_address()
 
     def _registry_address(self) -> str:
-        """Does not start it."""
+        """Returns the registry's URL without starting it."""
         return self._client.registry.url if self._addresses is None else self._addresses.registry
 
     def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
@@ -197,8 +197,8 @@ class Kit(Assertions):
         await_health(self.cluster, timeout_s)
 
     def reset(self) -> None:
-        """Heals the cluster and makes it as new: no topics, groups, schemas, open transactions, changed settings or
-        rights.
+        """Heals the cluster and resets it: it then has no topics, groups, schemas, open transactions, changed settings
+        or rights.
 
         The topics of `klamm_topics` are there again, and empty. Quotas and added users go, too. Transactional ids stay
         known.
@@ -210,7 +210,7 @@ class Kit(Assertions):
         if self.cluster.layout.is_testing:
             self.time.forget()
         self._programs.end()
-        clean(self._client, self._baseline)  # first, because a topic may be what is not healthy
+        clean(self._client, self._baseline)  # first, because a topic may be the reason why the cluster is unhealthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
         restore_leaders(self._client)
         if self.cluster.layout.registries:
@@ -219,7 +219,7 @@ class Kit(Assertions):
         self._client.bad_records.forget()
 
     def _end_faults(self) -> None:
-        """After this, nothing keeps a client from closing."""
+        """Ends all faults and revives all nodes, so that nothing keeps a client from closing."""
         self._faults.end()
         with self._client.registry.lock:
             if revive_nodes(self.cluster):

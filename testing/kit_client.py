@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
 
 CHANGE_TIMEOUT_MS: Final = 30_000
-"""For calls that change the cluster, and so cannot simply be repeated."""
+"""The timeout for calls that change the cluster. It is longer, because they cannot simply be repeated."""
 SCHEMAS_TOPIC: Final = "_schemas"
 """The log of the schema registry."""
 _CALL_TIMEOUT_MS: Final = 3000
@@ -47,7 +47,7 @@ _FETCH_BYTES: Final = 1024 * 1024
 
 
 class LogBounds(NamedTuple):
-    """The offsets of a partition's leader. None is larger than the next one."""
+    """The offsets of a partition's leader, in ascending order."""
 
     log_start_offset: int
     last_stable_offset: int
@@ -118,7 +118,7 @@ class KitClient:
         request = pb.FetchRequest(max_bytes=_FETCH_BYTES, isolation_level=level, partitions=[wanted])
         [found] = self._call_leader(partition, "Fetch", request).partitions
         if found.error_code and offset < (start := self.bounds(partition).log_start_offset):
-            return [], start  # retention was quicker
+            return [], start  # retention has deleted the records in the meantime
         _check(found, partition)
         end = max((header.next_offset for _, header in batches(found.records)), default=offset)
         records = _records(partition, found, self.schemas.decode)
@@ -158,7 +158,10 @@ class KitClient:
             producer.close(timeout=None if aborted else 0)
 
     def look_for_markers(self) -> NotYet | None:
-        """A commit or abort returns to its producer before the partitions know of it. None: they know of all."""
+        """Checks whether all partitions have their transaction markers, and returns None if so.
+
+        A commit or abort returns to its producer before the partitions know of it.
+        """
         ending = self.admin.list_transactions(("PrepareCommit", "PrepareAbort"))
         return NotYet(f"transaction {ending[0].transactional_id!r} is in state {ending[0].state}") if ending else None
 

@@ -27,14 +27,14 @@ _OUTLIVING: Final[list[KitPool]] = []
 
 
 class KitPool:
-    """Tests call it from one thread, and relays from others."""
+    """The kits of a session. Tests call it from one thread, and relays from other threads."""
 
     def __init__(self, options: ClusterOptions, topics: Sequence[TopicOptions], variables: Mapping[str, str]) -> None:
         self.options = options
-        """Those of a test without a mark."""
+        """The options for tests without a mark."""
         self.variables = variables
         self._topics = topics
-        self._kits: list[tuple[ClusterOptions, Kit]] = []  # the one that was used last is last
+        self._kits: list[tuple[ClusterOptions, Kit]] = []  # ordered by last use
         self._relays: list[Relay] = []
         self._addresses: Addresses | None = None
         self._is_dirty = False  # True if something may have used the default cluster since its last reset
@@ -60,8 +60,10 @@ class KitPool:
         return {**variables_for(self._addresses, self.variables), LOGIN_VARIABLE: ""}
 
     def close(self) -> None:
-        """Removes the clusters. One whose address was promised is left to its reaper, and ends with this process:
-        clients that were made at import live as long, and would fill the terminal with errors.
+        """Removes the clusters.
+
+        A cluster whose address was promised is left to its reaper, and ends with this process. Clients that were
+        created at import live that long, and would otherwise fill the terminal with errors.
         """
         while _OUTLIVING:  # of an earlier session in this process
             _OUTLIVING.pop()._close_all_but(None)
@@ -83,7 +85,7 @@ class KitPool:
 
     @contextlib.contextmanager
     def acquire(self, options: ClusterOptions) -> Iterator[Kit]:
-        """A kit that is as new, for one test."""
+        """Returns a clean kit for one test."""
         if options.isolated:
             with contextlib.closing(self._start(options)) as kit:
                 yield kit
@@ -95,15 +97,17 @@ class KitPool:
             self._reset(kit)
 
     def default(self) -> Kit:
-        """The kit of tests without a mark, as new."""
+        """Returns the kit for tests without a mark, in a clean state."""
         return self._clean(self.options)
 
     def note_other_use(self) -> None:
-        """Something that does not clean up may use the default cluster, such as a test without the fixture."""
+        """Records that something which does not clean up may use the default cluster, such as a test without the
+        fixture.
+        """
         self._is_dirty = True
 
     def adopt_topics(self) -> None:
-        """The topics that a program has created when it was imported are there in every test, and empty.
+        """Makes the topics that a program has created at import exist, empty, in every test. Its schemas are kept, too.
 
         So are its schemas.
         """
@@ -112,7 +116,7 @@ class KitPool:
             kit._schemas().keep()
 
     def keep(self) -> Callable[[], None]:
-        """What the default cluster has now outlives the tests, until the returned function is called."""
+        """Keeps what the default cluster has now across tests, until the returned function is called."""
         release = self._shared(self.options)._keep()
 
         def end() -> None:
@@ -194,7 +198,7 @@ class KitPool:
         return [] if kit is None else kit._client.registry.ports()
 
     def _ports(self, *, of_kafka: bool) -> list[int]:
-        """The ports of the default cluster's running brokers, beginning with another one each time."""
+        """Returns the ports of the default cluster's running brokers, starting with a different one each time."""
         if (kit := self._for_relay()) is None:
             return []
         cluster = kit.cluster

@@ -21,18 +21,18 @@ if TYPE_CHECKING:
 
 
 class KitRegistry:
-    """Tests call it from their threads, and relays from others."""
+    """The registry of one kit. Tests and relays call it from different threads."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
         self._relay: Relay | None = None
         self._client: RegistryClient | None = None
         self.lock = threading.RLock()
-        """Held while the registry starts, when it must not be taken for one that a test has killed."""
+        """Held while the registry starts, so that it is not mistaken for one that a test has killed."""
 
     @property
     def url(self) -> str:
-        """Starts nothing. It is empty if the registry is not installed."""
+        """The registry's URL, or an empty string if it is not installed. Reading it does not start the registry."""
         layout = self._cluster.layout
         if self._relay is None and layout.registries:
             return self._cluster.registry_url
@@ -43,12 +43,15 @@ class KitRegistry:
             return f"{layout.registry_scheme}://{self._relay.address}"
 
     def start(self) -> None:
-        """Does nothing if it was started before, even if a test has killed it. :raises DeployError: it cannot start"""
+        """Starts the registry. Does nothing if it was started before, even if a test has killed it since.
+
+        :raises DeployError: it cannot start
+        """
         with self.lock:
             self._cluster.add_registry()
 
     def ports(self) -> list[int]:
-        """For a relay."""
+        """Starts the registry if needed, and returns its ports for a relay."""
         try:
             self.start()
         except DeployError as error:  # a client would only say that its connection was closed
@@ -56,7 +59,7 @@ class KitRegistry:
         return [spec.port for spec in self._cluster.layout.registries]
 
     def client(self) -> RegistryClient:
-        """One that may do everything, and that no fault hits."""
+        """Returns a client that has all rights, and that no fault hits."""
         from ..schemas.registry_client import RegistryClient, RegistrySettings
 
         self.start()

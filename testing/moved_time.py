@@ -22,7 +22,7 @@ Results = Mapping[int, Mapping[str, Any]]
 
 
 class MovedTime:
-    """The time of a test cluster. `klamm.time` is one."""
+    """The time of a test cluster, available as `klamm.time`."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
@@ -90,7 +90,9 @@ class MovedTime:
         return wait_for(look, "the brokers to know which clients are gone", timeout_s)
 
     def _settle(self, command: str, arguments: dict[str, Any], timeout_s: float, after_ms: int = 0) -> Results:
-        """With `after_ms`, whatever the test does next gets a later timestamp than that."""
+        """Repeats a step until the brokers have finished it. With `after_ms`, whatever the test does next gets a later
+        timestamp than that.
+        """
 
         def look() -> Results | NotYet:
             results = self._ask(command, arguments)
@@ -128,7 +130,9 @@ def duration_ms_of(duration: timedelta | None, **parts: float) -> int:
 
 
 def unfinished(results: Results) -> list[str]:
-    """Why the brokers must be asked again. One that is down has a successor in its roles only once it is fenced."""
+    """Returns the reasons why the brokers must be asked again. A broker that is down is only replaced in its roles once
+    it is fenced.
+    """
     newest = max(results.values(), key=lambda result: result["metadata_offset"])
     reasons = [
         f"broker {each} does not answer, and is not fenced" for each in newest["unfenced"] if each not in results

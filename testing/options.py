@@ -1,4 +1,4 @@
-"""What pytest's configuration and the mark `klamm` say about the clusters of a session."""
+"""Reads the options for a session's clusters from pytest's configuration and from the mark `klamm`."""
 
 from __future__ import annotations
 

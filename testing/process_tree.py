@@ -1,4 +1,4 @@
-"""A process and all that it starts, which end together: when asked to, or when this process ends, even by SIGKILL.
+"""A process and all its descendants. They end together on request, or when this process ends, even by SIGKILL.
 
 The process leads a session of its own, so one signal reaches its children. Those that leave the session, as daemons do,
 are found by a variable in their environment.
@@ -21,7 +21,7 @@ from ..deploy.machine.polling import pause
 _TOKEN_PREFIX: Final = "KLAMM_PROCESS_TREE_"
 """The token is in the variable's name, so that a tree within a tree keeps both."""
 _WATCHDOG: Final = 'read -r line || kill -s KILL -- "-$0"'
-"""Reading fails when the owner has ended without writing a line."""
+"""The watchdog's script. Its read fails when the owner has ended without writing a line."""
 
 
 class ProcessTree:

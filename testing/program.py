@@ -1,4 +1,4 @@
-"""A program under test, in any language: it is started, watched, started again after a crash, and ended for certain."""
+"""A program under test, in any language. The kit watches it, restarts it after a crash, and always ends it."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Program:
         self._crashes_in_a_row = 0
         self._problem: str | None = None
         self.name = " ".join(Path(each).name if os.path.isabs(each) else each.split("\n")[0] for each in self._command)
-        """For messages: the command, without the folders in it."""
+        """The name for messages: the command without its folders."""
         self.restarts_after_crash: Final = restart
         """What `klamm.run` got as `restart`."""
         self.has_finished = False
@@ -180,7 +180,7 @@ class Program:
         return "\n".join(self.output.splitlines()[-_LAST_LINES:]) or "(nothing)"
 
     def close(self) -> None:
-        """Ends it for good. The kit calls this after the test."""
+        """Ends the program permanently. The kit calls this after the test."""
         with self._changed:
             self._is_closed = True
             self.kill()
@@ -240,7 +240,9 @@ class Program:
         self.exit_code, self._tree = code, None
 
     def _count_crash(self, how: str, *, after_fault: bool) -> None:
-        """To end after a fault is a way to handle it. Only crashes without one show that the program is stuck."""
+        """Counts a crash. Exiting after a fault is a valid way to handle it, so only crashes without a fault show that
+        the program is stuck.
+        """
         self.crashes += 1
         self._crashes_in_a_row = 0 if after_fault else self._crashes_in_a_row + 1
         if not self.restarts_after_crash:

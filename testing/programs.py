@@ -15,7 +15,7 @@ from .program import Command, Program, ProgramError
 
 
 class Programs:
-    """One for each kit."""
+    """The programs of one kit."""
 
     def __init__(self, client: KitClient, time: MovedTime, variables: Callable[[], Mapping[str, str]]) -> None:
         self._client, self._time, self._variables = client, time, variables
@@ -44,7 +44,9 @@ class Programs:
         return program
 
     def environment(self) -> dict[str, str]:
-        """This process's variables with those of the cluster. A killed Python would lose the output in its buffer."""
+        """Returns this process's variables together with the cluster's. Python's output is unbuffered, because a kill
+        would lose the buffer.
+        """
         variables = {**os.environ, "PYTHONUNBUFFERED": "1", **self._variables()}
         return {name: value for name, value in variables.items() if value or os.environ.get(name) == ""}
 
@@ -56,7 +58,7 @@ class Programs:
         return next(iter(senders or running), None)
 
     def keep(self) -> Callable[[], None]:
-        """The programs that run now outlive `end`, until the returned function is called."""
+        """Lets the programs that run now survive `end`, until the returned function is called."""
         kept = [program for program in self.all if program not in self._kept]
         self._kept += kept
 

@@ -1,4 +1,4 @@
-"""The pytest fixtures that every project has which installs klamm. docs/testing/index.md describes them.
+"""The pytest fixtures that are available in every project that installs klamm. docs/testing/index.md describes them.
 
     def test_invoices(klamm):
         klamm.topic("orders").seed([{"id": 1}])
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 pytest_plugins = ("klamm.testing.explorer.pytest_mark",)
 
 KIT = pytest.StashKey["Kit"]()
-"""In the stash of a test that uses `klamm` or `klamm_isolated`."""
+"""The key of the kit in the stash of a test that uses `klamm` or `klamm_isolated`."""
 _POOL = pytest.StashKey[KitPool]()
 _CLUSTERS = pytest.StashKey[list["LocalCluster"]]()  # those that a test uses
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
@@ -96,7 +96,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """All programs under test are imported now."""
+    """Adopts the topics that the programs under test have created, now that they are all imported."""
     _pool(session.config).adopt_topics()
 
 
@@ -182,7 +182,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
 
 @contextlib.contextmanager
 def _clear_errors() -> Iterator[None]:
-    """A mistake in the options is reported without a stack trace."""
+    """Reports a mistake in the options without a stack trace."""
     from ..proto.errors import KafkaError
 
     try:
@@ -193,7 +193,7 @@ def _clear_errors() -> Iterator[None]:
 
 @pytest.hookimpl(hookwrapper=True)  # not the newer `wrapper`, which pytest 7 does not have
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
-    """What a fixture creates with `klamm_session` is kept until the fixture ends."""
+    """Keeps what a fixture creates with `klamm_session` until that fixture ends."""
     if fixturedef.scope == "function" or "klamm_session" not in fixturedef.argnames:
         yield
         return
@@ -243,7 +243,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 
 def _end_faults(kit: Kit) -> None:
-    with contextlib.suppress(DeployError):  # the pool meets it again, and replaces the cluster
+    with contextlib.suppress(DeployError):  # the pool will run into the same error, and replace the cluster
         kit._end_faults()
 
 

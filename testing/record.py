@@ -80,7 +80,9 @@ class Record:
 
 
 class Seed(NamedTuple):
-    """A record that is not written yet. None: the kit chooses the partition, or the present time."""
+    """A record that is not written yet. If the partition is None, the kit chooses one; if the timestamp is None, it is
+    the present time.
+    """
 
     value: bytes | None
     key: bytes | None

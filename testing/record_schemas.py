@@ -28,7 +28,7 @@ _TYPES_OF_JSON_SCHEMA: Final = ("object", "integer", "number")
 
 
 class RecordSchemas:
-    """One for each kit."""
+    """The codecs of one kit."""
 
     def __init__(self, registry: KitRegistry | None) -> None:
         self._registry = registry
@@ -106,7 +106,9 @@ def schema_of(source: SchemaSource, schema_type: str | None = None) -> Schema:
 
 
 def _type_of(text: str) -> SchemaType:
-    """What could be both, such as {"type": "string"}, is Avro, as it is for a registry."""
+    """Guesses the type of a schema. One that could be Avro or JSON Schema, such as {"type": "string"}, is Avro, as in a
+    registry.
+    """
     try:
         document = json.loads(text)
     except ValueError:

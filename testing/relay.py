@@ -20,7 +20,9 @@ class Relay:
     """Passes each connection on to a broker."""
 
     def __init__(self, ports: Callable[[], Sequence[int]]) -> None:
-        """`ports` is called for each connection, and may take long. The first one that accepts it gets it."""
+        """`ports` is called for each connection, and may be slow. The connection goes to the first port that accepts
+        it.
+        """
         self._ports = ports
         self._listener = socket.create_server((_HOST, 0))
         self._listener.settimeout(None)

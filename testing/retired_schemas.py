@@ -18,18 +18,25 @@ _ACCEPT_ALL: Final = {"compatibility": "NONE", "validateNewSchemas": False}
 
 Version = tuple[str, int]
 _Copies = dict[tuple[str, Version], dict[str, Any]]
-"""By context and original, the response that has the id and the version of its copy."""
+"""The responses with the id and the version of each copy, by context and original."""
 
 
 class RetiredSchemas:
-    """Its methods raise RegistryError, and can then be called again."""
+    """Keeps the ids of removed schemas readable, because serializers remember ids and may outlive a test.
+
+    Each schema becomes a version of `RETIRED` in its context, which the cleaner then soft-deletes. A schema with
+    references cannot stay as it is: the versions that it names must be deleted, so that the next test begins at version
+    1. It is imported again under its id, with references to copies in `RETIRED`. That changes its GUID.
+
+    The methods raise RegistryError, and can then be called again.
+    """
 
     def __init__(self) -> None:
         self._done: set[tuple[str, int]] = set()  # context and id
         self._waiting: dict[tuple[str, int], dict[str, Any]] = {}  # the bodies of those with references
 
     def prepare(self, registry: RegistryClient, doomed: set[Version]) -> None:
-        """Call it before these versions are deleted."""
+        """Copies these versions. Call it before they are deleted."""
         copies: _Copies = {}
         for version in sorted(doomed):
             found, context = _get(registry, version), context_of(version[0])
@@ -43,7 +50,9 @@ class RetiredSchemas:
                 self._waiting[key] = _body(registry, context, found, copies) | {"id": found["id"]}
 
     def finish(self, registry: RegistryClient) -> None:
-        """Call it after they were deleted permanently, when their ids can be imported."""
+        """Imports the schemas with references again. Call it after the versions were deleted permanently, which frees
+        their ids.
+        """
         for context in {context for context, _ in self._waiting}:
             registry.request("PUT", path_of("mode", context + RETIRED), {"mode": "IMPORT"}, force=True)
         for key, body in list(self._waiting.items()):

@@ -1,7 +1,7 @@
 """Removes the subjects, settings and modes that a test has left in the schema registry.
 
-Serializers remember ids, and may outlive a test. So ids never begin again, and a schema keeps its id: see
-`retired_schemas.py`.
+Serializers remember ids, and may outlive a test. So ids are never reused, and a schema keeps its id (see
+`RetiredSchemas`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _STILL_REFERENCED: Final = 42206
 
 T = TypeVar("T")
 Setting = tuple[str, ...]
-"""The parts of its path, such as ("mode",) or ("config", "orders-value")."""
+"""The parts of a setting's path, such as ("mode",) or ("config", "orders-value")."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -34,7 +34,9 @@ class _Kept:
 
 
 class SchemaCleaner:
-    """One for each kit. It starts no registry. Its methods raise DeployError if the registry refuses, or stays away."""
+    """Cleans the registry of one kit, without starting it. Its methods raise DeployError if the registry refuses or is
+    unreachable.
+    """
 
     def __init__(self, client: KitClient) -> None:
         self._client = client
@@ -117,7 +119,7 @@ class SchemaCleaner:
                 self._delete("subjects", subject)  # with its level and its mode
 
     def _delete_versions(self, versions: Collection[Version], *, permanent: bool) -> None:
-        """A version can go only after those that refer to it."""
+        """Deletes versions. A version can only be deleted after those that refer to it."""
         while versions:
             referenced = []
             for subject, version in versions:

@@ -12,7 +12,9 @@ _KIT_FOLDERS: Final = (Path(__file__).parent, Path(__file__).parents[1] / "deplo
 
 
 def shorten(error: pytest.ExceptionInfo[BaseException]) -> None:
-    """Only for what a call of the kit has raised on purpose. `--full-trace` still shows all frames."""
+    """Hides the kit's frames if a call of the kit has raised the error on purpose. `--full-trace` still shows all
+    frames.
+    """
     from ..deploy.machine.errors import DeployError
     from ..proto.errors import KafkaError
 

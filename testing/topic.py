@@ -163,7 +163,7 @@ class Topic:
         return move_leader(self._client, TopicPartition(self.name, partition), to, timeout_s)
 
     def _partitions(self, timeout_s: float) -> list[TopicPartition]:
-        """A topic that was deleted since, as by `Kit.reset`, is created again."""
+        """Returns the topic's partitions. If the topic was deleted, for example by `Kit.reset`, it is created again."""
         found = wait_for(lambda: described(self._client, self.name), "a broker", timeout_s)
         found = found or ensure_topic(self._client, self.name)
         return [TopicPartition(self.name, each.partition) for each in found.partitions]
@@ -205,11 +205,14 @@ class TopicReader:
         self._committed = isolation_level == "read_committed"
         self._records: dict[TopicPartition, list[Record]] = {}
         self._positions: dict[TopicPartition, int] = {}
-        self._ends: dict[TopicPartition, int] = {}  # of the present read, so that a busy producer cannot prolong it
+        # The ends are fixed for one read, so that a busy producer cannot prolong it.
+        self._ends: dict[TopicPartition, int] = {}
         self._open: dict[TopicPartition, int] = {}  # where open transactions begin
 
     def read(self) -> list[Record] | NotYet:
-        """All records that were acknowledged when the first of the calls that were needed for this result began."""
+        """Returns all records that were acknowledged when this read began. A read that needs several calls begins with
+        the first.
+        """
         topic = described(self._client, self._name)
         partitions = [TopicPartition(self._name, each.partition) for each in topic.partitions] if topic else []
         for partition in partitions:
@@ -219,7 +222,7 @@ class TopicReader:
         return [record for partition in partitions for record in self._records[partition]]
 
     def remarks(self) -> list[str]:
-        """What hides records."""
+        """Describes what hides records from the reader, such as an open transaction."""
         return [f"an open transaction hides {name} from offset {offset} on" for name, offset in self._open.items()]
 
     def _read(self, partition: TopicPartition) -> NotYet | None:
@@ -274,7 +277,7 @@ def ensure_topic(
 def _create(client: KitClient, topic: NewTopic) -> bool:
     try:
         client.admin.create_topics([topic], CHANGE_TIMEOUT_MS)
-    except TopicAlreadyExistsError:  # the program under test was quicker
+    except TopicAlreadyExistsError:  # the program under test has created it first
         return False
     return True
 

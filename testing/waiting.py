@@ -1,7 +1,7 @@
-"""How the kit waits: `wait_for` repeats a look at the cluster, and `awaitable` makes the async twin of a method.
+"""The kit's waits. `wait_for` polls the cluster, and `awaitable` makes the async form of a blocking method.
 
-Everything that waits is written once, as blocking code. Its twin runs that code in a thread of its own, so it never
-blocks the event loop and needs none of the loop's timers, which freezegun stops.
+Everything that waits is written once, as blocking code. The async form runs that code in a separate thread. So it never
+blocks the event loop, and needs none of the loop's timers, which freezegun stops.
 """
 
 from __future__ import annotations
@@ -36,15 +36,16 @@ Arguments = ParamSpec("Arguments")
 
 @dataclass(frozen=True, slots=True)
 class NotYet:
-    """The result of a look that must be repeated."""
+    """The result of a poll that must be repeated."""
 
     seen: str
-    """What was there instead, for the message of a time-out."""
+    """What the poll found instead, for the message of a timeout."""
 
 
 def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
-    """Calls `look` until it returns something else than `NotYet`, and returns that. An error that a retry may mend
-    counts as `NotYet`. `what` completes "waiting for: ".
+    """Calls `look` until it returns something other than `NotYet`, and returns that.
+
+    A retriable error counts as `NotYet`. `what` completes the phrase "waiting for: ".
 
     :raises WaitTimeoutError: with what was seen last
     """
@@ -116,7 +117,7 @@ class Waits:
 async def in_thread(work: Callable[[], T]) -> T:
     """Returns the result of blocking `work`. If the task is cancelled, the work ends at its next pause.
 
-    `asyncio.to_thread` would go on, and keep the loop from closing until the time-out.
+    `asyncio.to_thread` would go on, and keep the loop from closing until the timeout.
     """
     import asyncio
 

@@ -23,7 +23,7 @@ _SIGNAL_EVENTS: Final = frozenset({"os.kill", "os.killpg"})
 
 
 class WarningFinder:
-    """One for each kit."""
+    """Finds the warnings about clients for one kit."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
@@ -37,7 +37,8 @@ class WarningFinder:
             for _, of_broker in sorted(control.call(CLIENT_FINDINGS, {"since": control.forgotten_at()}).items())
             for kind, client, library, facts in of_broker
         ]
-        # Most tests get no warning even if all connections had ended, and then nobody need look at them.
+        # Most tests would get no warning even if all connections had ended, so the brokers need not be asked about
+        # them.
         everything = frozenset((each.broker, each.connection) for each in requests)
         circumstances = Circumstances(findings, everything, self._signals.last)
         warnings = find_warnings(requests, circumstances)
@@ -56,8 +57,11 @@ class WarningFinder:
 
 
 class _Signals:
-    """When this process last sent a signal. To a broker, a program that a test kills looks like one that ends without
-    closing its clients. Python's audit events tell of every kill, also by subprocess, multiprocessing and psutil."""
+    """Records when this process last sent a signal.
+
+    To a broker, a program that a test kills looks like one that ends without closing its clients. Python's audit events
+    report every kill, including those by subprocess, multiprocessing and psutil.
+    """
 
     last = -math.inf
 

@@ -1,4 +1,4 @@
-"""Warnings about clients in a session of pytest: which of them count, and the summary at the end."""
+"""Decides which warnings about clients fail a test in pytest, and prints the summary at the end of the session."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 MODES: Final = ("report", "error", "ignore")
 MARK: Final = "klamm_allow_warnings"
 _ATTRIBUTE: Final = "klamm_warnings"
-"""Of a report. pytest-xdist passes on further attributes if they are plain values."""
+"""The attribute of a report that holds its warnings. pytest-xdist passes on extra attributes if they are plain values.
+"""
 _TESTS_SHOWN_MAX: Final = 3
 
 
@@ -71,7 +72,7 @@ def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
 
 
 def text_of(report: pytest.TestReport) -> str:
-    """For the report of a test that has failed for another reason, which a warning may explain."""
+    """Formats the warnings for the report of a test that has failed for another reason, which they may explain."""
     return "\n".join(f"{kind}: {message} {remedy}" for kind, _, message, remedy in getattr(report, _ATTRIBUTE, ()))
 
 

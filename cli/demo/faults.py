@@ -108,7 +108,7 @@ class FaultScript:
         self._pause(BETWEEN_SECONDS)
         self._announce(f"start {active}", "info")
         self._cluster.start_node(active)
-        self._wait(self._cluster.observer.quorum_is_whole, "all controllers to catch up")
+        self._wait(self._cluster.observer.quorum_is_caught_up, "all controllers to catch up")
         self._end(measured, f"kill -9 of the active controller ({active})")
 
     def _stop_follower(self) -> None:

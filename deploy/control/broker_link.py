@@ -1,4 +1,4 @@
-"""The control server's connection to one broker: calls go out, and a thread reads what comes back."""
+"""The control server's connection to one broker. It sends calls, and a thread reads the broker's messages."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ class Reply:
 
 
 class BrokerLink:
-    """Only one thread reads. The others must hold the server's lock."""
+    """The connection to one broker. One thread reads from it; all other threads must hold the server's lock."""
 
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(SEND_SECONDS_MAX)
         self._connection = connection
         self._numbers = itertools.count(1)
         self._replies: dict[int, Reply] = {}
-        self.broker_id: int | None = None  # until its hello
+        self.broker_id: int | None = None  # None until the broker has sent its hello message
         self.pid = 0
 
     @property
@@ -84,7 +84,7 @@ class BrokerLink:
             self._connection.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Call it when `read` has ended."""
+        """Closes the connection. Call this after `read` has ended."""
         self._connection.close()
         for reply in self._replies.values():
             reply.is_over.set()

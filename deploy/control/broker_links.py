@@ -1,4 +1,4 @@
-"""The socket at which the brokers of a test cluster connect, and calls to all of them.
+"""The socket that the brokers of a test cluster connect to, and the calls that the control server sends to them.
 
 It uses threads and no event loop: a test may run a loop of its own, or stop the clock that a loop would read.
 """
@@ -18,14 +18,17 @@ from ...transport.node_network import SocketDirectoryError, make_private
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from .broker_link import BrokerLink, Reply
 
-LOOK_SECONDS: Final = 0.05
-"""How often a call looks whether the broker that it waits for was paused."""
+POLL_SECONDS: Final = 0.05
+"""How often a waiting call checks whether its broker was paused."""
 REST_SECONDS: Final = 0.02
-"""While nobody waits for a message, they are read this rarely. Each read interrupts the test's own threads."""
+"""The pause between reads while nobody waits for a message. Each read interrupts the test's own threads."""
 
 
 class BrokerLinks:
-    """`on_message` and `on_lost` are called with `lock` held, each from the thread that reads the broker's link."""
+    """The connections to all brokers.
+
+    `on_message` and `on_lost` are called with `lock` held, from the thread that reads the broker's link.
+    """
 
     def __init__(
         self,
@@ -38,7 +41,7 @@ class BrokerLinks:
         self._path = path
         mutex = threading.RLock()
         self.lock = threading.Condition(mutex)
-        """It is notified after each message."""
+        """This condition is notified after each message."""
         self._on_message = on_message
         self._on_lost = on_lost
         self._is_urgent = is_urgent
@@ -48,7 +51,10 @@ class BrokerLinks:
         self._waiting_calls = 0
 
     def start(self) -> None:
-        """Listens, unless it does. :raises ClusterStateError: the socket cannot be made"""
+        """Starts listening. Does nothing if it is already listening.
+
+        :raises ClusterStateError: the socket cannot be made
+        """
         if self._listener is not None and self._path.is_socket():
             return
         self._stop_listening()
@@ -73,7 +79,7 @@ class BrokerLinks:
             self._stop_listening()
             self._path.unlink(missing_ok=True)
             self._path.with_name(ADVANCES_FILE).unlink(missing_ok=True)
-            with contextlib.suppress(OSError):  # it may have the sockets of the nodes
+            with contextlib.suppress(OSError):  # the directory may also contain the sockets of the nodes
                 self._path.parent.rmdir()
         with self.lock:
             readers = dict(self._readers)
@@ -91,11 +97,12 @@ class BrokerLinks:
                 thread.join()
 
     def connected(self) -> list[BrokerLink]:
-        """Hold the lock."""
+        """Returns the links of the connected brokers. The caller must hold the lock."""
         return [link for link in self._readers if link.broker_id is not None]
 
     def wait(self, command: str, replies: Mapping[BrokerLink, Reply], timeout_s: float) -> dict[int, Any]:
-        """Returns the results of the brokers that neither end nor are paused. Do not hold the lock.
+        """Waits for the results of a call, and leaves out brokers that end or are paused. The caller must not hold the
+        lock.
 
         :raises ClusterStateError: the command has failed
         :raises WaitTimeoutError: a broker has not answered
@@ -140,8 +147,8 @@ class BrokerLinks:
 
 
 def _wait_for(link: BrokerLink, reply: Reply, command: str, timeout_s: float) -> None:
-    for _ in range(max(1, round(timeout_s / LOOK_SECONDS))):
-        if reply.is_over.wait(LOOK_SECONDS):
+    for _ in range(max(1, round(timeout_s / POLL_SECONDS))):
+        if reply.is_over.wait(POLL_SECONDS):
             if reply.error is not None:
                 raise ClusterStateError(f"broker {link.broker_id}: {reply.error}")
             return

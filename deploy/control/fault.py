@@ -15,7 +15,7 @@ from ..machine.waiting import WAIT_SECONDS_MAX, blocked_loop_hint, timed_out
 from .fault_table import FaultStatus
 from .timeline import why_not_hit
 
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 
 
 class FaultControl(Protocol):
@@ -35,7 +35,7 @@ class FaultControl(Protocol):
 
 
 class WaitLimits(Protocol):
-    """What may end a wait early: checks that raise, and a shorter time-out."""
+    """What may end a wait early: checks that raise, and a shorter timeout."""
 
     @property
     def checks(self) -> Sequence[Callable[[], None]]: ...
@@ -50,7 +50,7 @@ class _NoLimits:
 
 
 class Fault:
-    """A fault, in force until it has used up its hits or is removed. The end of a `with` block removes it."""
+    """A fault, which is active until it has used up its hits or is removed. The end of a `with` block removes it."""
 
     def __init__(self, control: FaultControl, fault_id: int, rule: FaultRule, limits: WaitLimits | None = None) -> None:
         self._control = control
@@ -92,17 +92,17 @@ class Fault:
                 raise timed_out(timeout_s, repr(self), self.progress() + blocked_loop_hint())
             for check in tuple(self._limits.checks):
                 check()
-            pause(0)  # where a cancelled task's wait ends
+            pause(0)  # if the waiting task was cancelled, this ends the wait
         return request
 
     def _hit(self, hits: int) -> SeenRequest | None:
-        request = self._control.wait_for_hit(self.id, hits, _LOOK_SECONDS)
+        request = self._control.wait_for_hit(self.id, hits, _POLL_SECONDS)
         if request is None or not self.rule.action.holds:
             return request
-        return self._control.wait_for_held(self.id, _LOOK_SECONDS)
+        return self._control.wait_for_held(self.id, _POLL_SECONDS)
 
     def progress(self) -> str:
-        """Says how many requests it has matched and hit, or else what the brokers have seen instead."""
+        """Describes how many requests the fault has matched and hit, or else what the brokers have seen instead."""
         return why_not_hit(self._control.status(self.id), self._control.requests())
 
     def optional(self) -> Self:
@@ -111,7 +111,8 @@ class Fault:
         return self
 
     def release(self) -> None:
-        """Lets the requests go on that it holds now. A request is done even if its client has left in the meantime.
+        """Lets the requests that the fault is holding continue. Each is carried out even if its client has
+        disconnected.
 
         :raises ClusterStateError: it has never held one
         """
@@ -132,5 +133,5 @@ class Fault:
         self._control.release(self.id, drop=drop)
 
     def remove(self) -> None:
-        """Ends the fault. Requests that it keeps waiting go on at once. `hits` can still be read."""
+        """Ends the fault. Requests that it is delaying continue at once. `hits` can still be read."""
         self._control.remove(self.id)

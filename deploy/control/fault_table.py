@@ -1,4 +1,4 @@
-"""The faults of a cluster with their counts, and the decision whether a request is hit. No input or output."""
+"""The faults of a cluster with their counts, and the decision whether a fault hits a request. It does no I/O."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _NOT_DONE: Final = frozenset({
     "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_ENOUGH_REPLICAS",
     "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS", "CONCURRENT_TRANSACTIONS",
 })  # fmt: skip
-"""A broker gives these to a write that came too early or to the wrong place. The client sends it again."""
+"""A broker returns these errors for a write that came too early or to the wrong broker. The client then retries."""
 
 
 @dataclass(frozen=True, slots=True)
 class FaultStatus:
-    """What has become of a fault."""
+    """The current state of a fault."""
 
     id: int
     rule: FaultRule
@@ -64,7 +64,7 @@ class FaultTable:
     def __init__(self) -> None:
         self._faults: dict[int, CountedFault] = {}
         self.listed: list[CountedFault] = []
-        """Those added since the last `clear`, oldest first."""
+        """The faults added since the last `clear`, oldest first."""
 
     def __getitem__(self, fault_id: int) -> CountedFault:
         """:raises ValueError: there is none with this id"""
@@ -90,9 +90,9 @@ class FaultTable:
     def decide(self, fault_ids: Sequence[int], request: SeenRequest, *, after_work: bool) -> list[CountedFault]:
         """Counts a request for these faults, and returns those that hit it, in the order in which they act.
 
-        Delays and throttles add to the others. Of the others only the oldest hits; the rest wait for the next request.
-        A fault that waits for the nth response counts requests before their work. It is returned then if its time has
-        come, and the broker asks about it again after the work.
+        Delays and throttles combine with other faults. Among the other faults only the oldest hits, and the rest wait
+        for the next request. A fault that waits for the nth response counts requests before their work. It is returned
+        if this is the nth request, and the broker asks about it again after the work.
         """
         chosen: list[CountedFault] = []
         other: list[CountedFault] = []
@@ -113,8 +113,10 @@ class FaultTable:
 
 
 def _was_not_done(rule: FaultRule, request: SeenRequest) -> bool:
-    """True if the fault is for work that was done, and none was. Otherwise a test of a lost response would pass by luck
-    whenever the first request meets a topic that is still being created.
+    """True if the fault needs work that was done, and the broker did none.
+
+    Without this check, a test of a lost response would pass by luck whenever the first request meets a topic that is
+    still being created.
     """
     if rule.selector.times is None or request.api not in _WRITES or request.error not in _NOT_DONE:
         return False

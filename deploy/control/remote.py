@@ -20,13 +20,13 @@ from .server import CALL_SECONDS_MAX, ControlServer
 METHODS: Final = frozenset(
     name for name, value in vars(ControlServer).items() if callable(value) and not name.startswith("_")
 ) - {"start", "close", "subscribe"}
-"""The methods that run in the control process. Their arguments and results must suit `remote_messages.py`."""
+"""The methods that run in the control process. `remote_messages.py` must support their arguments and results."""
 _SECONDS_MAX: Final = 1e8
-"""A socket takes no endless time-out."""
+"""The longest timeout, because a socket does not accept an infinite one."""
 
 
 class RemoteControl(ControlServer):
-    """Has the methods of the server, and none of its state. Any thread may call them.
+    """Forwards the methods of `ControlServer` to the control process. Any thread may call them.
 
     Each can also raise ClusterStateError, if the control process is not running.
     """
@@ -58,7 +58,7 @@ class RemoteControl(ControlServer):
         timeout_s: float = CALL_SECONDS_MAX,
     ) -> dict[int, Any]:
         results = self._ask("call", command, arguments, broker=broker, timeout_s=timeout_s)
-        return {int(broker): result for broker, result in results.items()}  # JSON has made texts of the keys
+        return {int(broker): result for broker, result in results.items()}  # JSON has turned the keys into strings
 
     # --- faults that need somebody to act, such as to kill a broker. Without a kit, the control process does ------
 
@@ -73,7 +73,9 @@ class RemoteControl(ControlServer):
         return request
 
     def end_interruptions(self) -> list[str]:
-        """Removes them when the actions that have begun are over. Returns why some could not be carried out."""
+        """Removes all interruptions, after the actions that have begun are over. Returns the reasons why any of them
+        failed.
+        """
         problems: list[str] = self._ask("end_interruptions")
         return problems
 

@@ -1,4 +1,4 @@
-"""What another program and the control process of `klamm up --testing` say to each other.
+"""The messages between the control process of `klamm up --testing` and the programs that call it.
 
 Each connection has one call, `[method, arguments, options]`, and one response, `[result, error]`, each a line of JSON.
 Both ends come from one installation, so the format has no version.
@@ -16,7 +16,7 @@ from ..machine.errors import ClusterStateError, NodeStateError, WaitTimeoutError
 from .fault_table import FaultStatus
 
 ERRORS: Final = {kind.__name__: kind for kind in (ValueError, NodeStateError, ClusterStateError, WaitTimeoutError)}
-"""The errors that reach the caller as what they are."""
+"""The errors that keep their type on the way to the caller."""
 _VALUES: Final = {
     kind.__name__: kind for kind in (Action, FaultRule, FaultStatus, SeenPartition, SeenRequest, Selector)
 }
@@ -24,17 +24,24 @@ _KIND: Final = "$kind"
 
 
 def encode(*message: Any) -> bytes:
-    """Returns one line. Beside what JSON has, it may contain faults and requests."""
+    """Encodes a message as one line. Besides JSON values, it may contain faults and requests."""
     return json.dumps(message, separators=(",", ":"), default=_plain).encode() + b"\n"
 
 
 def decode(line: bytes) -> Any:
-    """:raises ValueError: it is not a whole message"""
+    """Decodes one line.
+
+    :raises ValueError: the line is not a complete message
+
+    :raises ValueError: it is not a whole message
+    """
     return json.loads(line, object_hook=_restored)
 
 
 def _plain(value: Any) -> dict[str, Any]:
-    """Leaves out defaults, which are most of a request."""
+    """Converts a value for JSON. Fields with their default value are left out, because most fields of a request have
+    it.
+    """
     given = ((each.name, getattr(value, each.name), each.default) for each in fields(value))
     return {_KIND: type(value).__name__} | {name: held for name, held, default in given if held != default}
 

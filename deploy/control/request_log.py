@@ -1,4 +1,4 @@
-"""The requests that the brokers have reported, within bounds. No input or output."""
+"""A bounded log of the requests that the brokers have reported. It does no I/O."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ REQUESTS_MAX: Final = 50_000
 ROUTINE_REQUESTS_MAX: Final = 5_000
 """Empty fetches and heartbeats have a limit of their own, so that they never push out what a test asks about."""
 FOLLOWED_MAX: Final = 10_000
-"""How far somebody who follows the requests may fall behind."""
+"""How many requests a caller of `follow` may fall behind."""
 
 
 class RequestLog:
-    """The newest requests. Each is reported when it ends, and some before that too."""
+    """The newest requests. Brokers report each request when it ends, and some also while they are pending."""
 
     def __init__(self) -> None:
         self._pending: dict[str, SeenRequest] = {}
-        self._forgotten: set[str] = set()  # were pending at `forget`
+        self._forgotten: set[str] = set()  # the requests that were pending when `forget` was called
         self._ended: deque[SeenRequest] = deque(maxlen=REQUESTS_MAX)
         self._routine: deque[SeenRequest] = deque(maxlen=ROUTINE_REQUESTS_MAX)
         self._followed: deque[SeenRequest] = deque(maxlen=FOLLOWED_MAX)
@@ -45,16 +45,16 @@ class RequestLog:
         return True
 
     def cut_short(self, id_prefix: str) -> list[SeenRequest]:
-        """The last reports of a broker that has ended: it will not answer its pending requests."""
+        """Returns final reports for the pending requests of a broker that has ended, and so will never answer them."""
         self._forgotten = {each for each in self._forgotten if not each.startswith(id_prefix)}
         return [replace(each, outcome="unanswered") for key, each in self._pending.items() if key.startswith(id_prefix)]
 
     def all(self) -> list[SeenRequest]:
-        """In the order in which they began."""
+        """Returns all requests in the order in which they began."""
         return sorted((*self._ended, *self._routine, *self._pending.values()), key=attrgetter("began"))
 
     def ended_after(self, count: int) -> list[SeenRequest]:
-        """Those that have ended since `self.count` had this value, in that order."""
+        """Returns the requests that have ended since `self.count` had this value, in the order in which they ended."""
         return list(islice(reversed(self._followed), max(0, self.count - count)))[::-1]
 
     def forget(self) -> None:

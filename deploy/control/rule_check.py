@@ -1,4 +1,4 @@
-"""Refuses faults and filters that cannot be meant, with a message that says what to write instead."""
+"""Refuses faults and filters that must be mistakes, with a message that says what to write instead."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NEVER_NAMED_BY: Final = {
     "group": f"{_RECORDS} InitProducerId AddPartitionsToTxn EndTxn ApiVersions".split(),
     "transactional_id": f"{_MEMBERSHIP} Fetch ListOffsets Metadata OffsetCommit OffsetFetch ApiVersions".split(),
 }
-"""The common APIs whose requests lack what a selector may ask for."""
+"""The common APIs whose requests lack a field that a selector can ask for."""
 
 
 def check_rule(rule: FaultRule) -> None:
@@ -124,10 +124,10 @@ def _check_seconds(action: Action) -> None:
 
 
 def _suggestion(wrong: str, names: Collection[str]) -> str:
-    import difflib  # only here: it would add to the start of every cluster
+    import difflib  # imported here, because it would slow down the start of every cluster
 
     for name in names:
-        if sorted(_letters(name)) == sorted(_letters(wrong)):  # its words in another order
+        if sorted(_letters(name)) == sorted(_letters(wrong)):  # the same words in another order
             return f"did you mean {name!r}?"
     by_letters = {_letters(name): name for name in names}
     close = difflib.get_close_matches(_letters(wrong), by_letters, n=1, cutoff=0.6)

@@ -30,7 +30,7 @@ CALL_SECONDS_MAX: Final = 30.0
 
 
 class ControlServer:
-    """Listens at the Unix socket `path`, whose directory only this user may enter."""
+    """The control server. It listens at the Unix socket `path`, whose directory only this user may enter."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -42,7 +42,10 @@ class ControlServer:
         self._lock = self._links.lock
 
     def start(self) -> None:
-        """Listens. Call it again if the socket may have been removed. :raises ClusterStateError: it cannot"""
+        """Starts listening. Call it again if the socket may have been removed.
+
+        :raises ClusterStateError: it cannot
+        """
         self._links.start()
 
     def close(self) -> None:
@@ -63,7 +66,7 @@ class ControlServer:
         return Fault(self, fault.id, rule)
 
     def remove(self, fault_id: int) -> None:
-        """Removes a fault. Requests that it keeps waiting go on at once."""
+        """Removes a fault. Requests that it is delaying continue at once."""
         with self._lock:
             self._faults.remove(fault_id)
         self._set_faults()
@@ -87,21 +90,21 @@ class ControlServer:
             return self._faults[fault_id].status()
 
     def wait_for_hit(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest | None:
-        """Waits until this many hits have taken effect. Returns the last request hit, or None after the time-out."""
+        """Waits until this many hits have taken effect. Returns the last request hit, or None after the timeout."""
         with self._lock:
             fault = self._faults[fault_id]
             self._lock.wait_for(lambda: fault.reached >= hits or fault.is_removed, timeout_s)
             return fault.last_reached if fault.reached >= hits else None
 
     def wait_for_held(self, fault_id: int, timeout_s: float) -> SeenRequest | None:
-        """Waits until the fault holds a request. Returns the oldest that it holds, or None after the time-out."""
+        """Waits until the fault holds a request. Returns the oldest that it holds, or None after the timeout."""
         with self._lock:
             fault = self._faults[fault_id]
             self._lock.wait_for(lambda: fault.held or fault.is_removed, timeout_s)
             return next(iter(fault.held.values()), None)
 
     def release(self, fault_id: int, *, drop: bool = False) -> None:
-        """Lets the requests go on that the fault holds now. With `drop`, their connections are closed instead."""
+        """Lets the requests that the fault is holding continue. With `drop`, their connections are closed instead."""
         with self._lock:
             held = self._faults[fault_id].held
             arguments = {"request_ids": list(held), "drop": drop}
@@ -219,7 +222,7 @@ class ControlServer:
         link.send("hits", number, [each.id for each in hits])
         if not all(each.is_armed for each in hits):
             for each in self._links.connected():
-                self._send_faults(each)  # so that they stop asking
+                self._send_faults(each)  # so that the brokers stop asking about this fault
 
     def _reach(self, fault_id: int, request: SeenRequest) -> None:
         fault = self._faults[fault_id]
@@ -235,7 +238,7 @@ class ControlServer:
         for subscriber in self._subscribers:
             try:
                 subscriber(request)
-            except Exception:  # a broker must not lose its connection over it
+            except Exception:  # a failing subscriber must not cost a broker its connection
                 logger.exception("a subscriber to the requests of a test cluster has failed")
 
     def _lose(self, link: BrokerLink) -> None:

@@ -1,4 +1,4 @@
-"""The requests seen as a few lines that a person can read, and the reason why a fault has not fired."""
+"""Formats the recorded requests as a short table, and explains why a fault has not fired."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def timeline(requests: Sequence[SeenRequest], last: int) -> str:
 
 
 def line_of(request: SeenRequest, start: float) -> str:
-    """One request as in the table, for when the others are not known yet. Its time is counted from `start`."""
+    """Formats one request as a line of the table, for output that follows requests live. Times count from `start`."""
     seconds, broker, client, words = _row([request], start)
     return f"{seconds:>8}  {broker}  {client:<16}  {words}"
 
 
 def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
-    """What the brokers have seen instead of the request that a fault waits for."""
+    """Describes what the brokers have seen instead of the request that a fault is waiting for."""
     selector = status.rule.selector
     if status.matched:
         return f"{_count(status.matched, 'request')} matched, and {status.hits or 'none'} hit"
@@ -86,7 +86,7 @@ def _listed(before: str, names: Sequence[str]) -> str:
 
 
 def is_background(request: SeenRequest) -> bool:
-    """True if it only keeps a client connected."""
+    """True if the request only keeps a client connected."""
     if request.fault:
         return False
     if request.error:
@@ -95,14 +95,16 @@ def is_background(request: SeenRequest) -> bool:
 
 
 def _kind(request: SeenRequest) -> object:
-    partitions = [(each.topic, each.partition, each.error, _outcomes([each])) for each in _telling(request)]
+    partitions = [(each.topic, each.partition, each.error, _outcomes([each])) for each in _notable(request)]
     about = request.group, request.member_id, request.transactional_id, request.committed, request.membership
     sent = request.client, request.broker, request.api, request.subject
     return sent, partitions, about, request.error, request.fault, request.outcome
 
 
-def _telling(request: SeenRequest) -> Sequence[SeenPartition]:
-    """A fetch names all partitions of its consumer, and most of them have nothing."""
+def _notable(request: SeenRequest) -> Sequence[SeenPartition]:
+    """Returns the partitions that are worth showing. A fetch names all partitions of its consumer, and most have no
+    records.
+    """
     if request.api not in _FETCHES:
         return request.partitions
     return [
@@ -140,7 +142,7 @@ def _subjects(run: Sequence[SeenRequest]) -> list[str]:
         words.append("commit" if last.committed else "abort")
     if last.membership is not None:
         words.append(last.membership)
-    parts = [_partition(last.api, same) for same in zip(*map(_telling, run), strict=True)]
+    parts = [_partition(last.api, same) for same in zip(*map(_notable, run), strict=True)]
     if len(parts) > _PARTITIONS_MAX:
         parts[_PARTITIONS_MAX:] = [f"{len(parts) - _PARTITIONS_MAX} more"]
     return [*words, ", ".join(parts)] if parts else words

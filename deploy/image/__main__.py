@@ -68,7 +68,8 @@ READY_LINES: Final = (
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs the node or the command; returns the exit code."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # the first process of a container would ignore it until then
+    # The first process of a container ignores signals that have no handler.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     given = list(sys.argv[1:] if arguments is None else arguments)
     command = given.pop(0) if given and "=" not in given[0] else ""
     environment = os.environ | dict(_variable(each) for each in given if not command)
@@ -107,7 +108,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _registry_beside(settings: NodeSettings, environment: Mapping[str, str]) -> RegistryBesideNode | None:
-    """Nodes often share their variables. One that is only a controller has no registry."""
+    """Returns the registry to run beside this node, if any. Nodes often share their variables, so a node that is only a
+    controller runs none.
+    """
     from .registry import RegistryBesideNode
 
     if "broker" not in settings.roles:
@@ -142,7 +145,8 @@ def _run(
     settings: NodeSettings, file: Path, environment: Mapping[str, str], registry: RegistryBesideNode | None
 ) -> int:
     notes = environment.get("KLAMM_QUORUM_NOTES")
-    parser = argparse.ArgumentParser(prog="KLAMM_ADD_SCRAM", usage=argparse.SUPPRESS)  # it reports mistakes
+    # This reports mistakes in the variables.
+    parser = argparse.ArgumentParser(prog="KLAMM_ADD_SCRAM", usage=argparse.SUPPRESS)
     users = partial(_first_users, parser, settings, environment)
     new_quorum = _is_true(environment, "KLAMM_NEW_QUORUM") if environment.get("KLAMM_NEW_QUORUM") else None
     first_start = FirstStart(new_quorum, Path(notes) if notes else None, users)
@@ -178,7 +182,7 @@ def _run(
 
 
 def _found_so_far(settings: NodeSettings) -> ConfigErrors:
-    """The node adds what it finds in the file, so that one message has all refusals."""
+    """Passes on the problems found so far. The node adds those in the file, so that one message lists them all."""
     errors = ConfigErrors()
     for refusal in settings.refusals:
         errors.add(refusal)
@@ -190,7 +194,9 @@ def _found_so_far(settings: NodeSettings) -> ConfigErrors:
 def _first_users(
     parser: argparse.ArgumentParser, settings: NodeSettings, environment: Mapping[str, str]
 ) -> list[ScramCredential]:
-    """Those of Bitnami's variables and of Kafka's tools, and those of KLAMM_ADD_SCRAM, which take precedence."""
+    """Returns the first users: those from Bitnami's variables, from Kafka's tools, and from KLAMM_ADD_SCRAM, which
+    takes precedence.
+    """
     users = [
         ScramCredential.of_password(each.name, each.mechanism, each.password, new_salt())
         for each in (*settings.first_users, *run_folder.noted_users())
@@ -204,7 +210,7 @@ def _is_true(environment: Mapping[str, str], name: str) -> bool:
 
 
 def _note_address(config: BrokerConfig) -> None:
-    """Before the node is ready, because `klamm status --wait` needs it."""
+    """Records the node's address. This must happen before the node is ready, because `klamm status --wait` needs it."""
     run_folder.write(run_folder.GRPC_ADDRESS, str(_local_address(config)))
 
 
@@ -221,11 +227,11 @@ def _on_ready(settings: NodeSettings, registry: RegistryBesideNode | None, confi
 
         server = open_listener(parse_properties(settings.text))
         threading.Thread(target=create_first_topics, args=(settings.first_topics, server), daemon=True).start()
-    _tell_ready(config)
+    _log_ready(config)
 
 
-def _tell_ready(config: BrokerConfig) -> None:
-    """Says which addresses clients will be told: that these are wrong is the most common mistake with containers."""
+def _log_ready(config: BrokerConfig) -> None:
+    """Logs the addresses that are advertised to clients. Wrong ones are the most common mistake with containers."""
     listeners = [] if config.kafka is None else [(each.listen, each.advertised) for each in config.kafka.listeners]
     for listen, advertised in (*listeners, (config.listen, config.advertised)):
         report_to_starter(f"Clients that connect to port {listen.port} are told to use {advertised or listen}")

@@ -104,7 +104,7 @@ def _fill(
     owner: int | None = None,
 ) -> None:
     roles = tuple(NodeRole) if node_id in given.controllers else (NodeRole.BROKER,)
-    # As long as the authority: nothing runs this again while a node is up, which can be for years.
+    # It is valid for as long as the authority, because nothing renews it while a node is up, which can be years.
     key_store = issue_to_node(authority, node_id, hosts, roles, workers=given.workers, days=AUTHORITY_DAYS)
     _write(folder / "ca.pem", authority.certificate, owner)
     _write(folder / "node.pem", key_store, owner)

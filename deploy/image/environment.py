@@ -4,12 +4,12 @@ The variables are those of the images of Apache Kafka and Confluent: each settin
 with `_` for a dot, `__` for an underscore and `___` for a hyphen. `CLUSTER_ID` is the name of the quorum. A mounted
 `server.properties` can have the rest; variables come first.
 
-Without any setting the result is a whole cluster of one node. What a container needs and Kafka's files leave out is
-added: listeners on all interfaces, and for each of them an address that clients can use.
+Without any setting the result is a complete cluster with one node. What a container needs and Kafka's files leave out
+is added: listeners on all interfaces, and for each of them an address that clients can use.
 
 The names that Klamm does not share with Kafka are translated later, as in every `server.properties`
-(cluster/settings/kafka_properties.py). Here are only those that exist in images alone;
-`other_images.py` has those of further images.
+(cluster/settings/kafka_properties.py). This module handles only the names that exist in these images, and
+`other_images.py` those of other images.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from .zookeeper import Row, replace_zookeeper
 
 DATA_FOLDER: Final = "/var/lib/kafka/data"
 RUN_FOLDER: Final = "/dev/shm/klamm"
-"""For the configuration file and sockets. It is writable in every container, also where the root file system is not."""
+"""The folder for the configuration file and the sockets. It is writable even if the root file system is not."""
 INSIDE_LISTENER: Final = "INSIDE"
 """The listener for clients in other containers, which cannot use the address for clients outside."""
 
@@ -64,7 +64,7 @@ _LEVELS: Final = {
 _OF_JAVA: Final = re.compile(r"KAFKA_(VERSION|(.*_)?OPTS|JMX_.*|(TOOLS_)?LOG4J_.*)")
 _OF_SERVICES: Final = re.compile(r"KAFKA_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT_[0-9]+_(TCP|UDP).*)")
 _SERVICE_ADDRESS: Final = ("tcp://", "udp://")
-"""What Kubernetes tells each container about a Service whose name begins with kafka."""
+"""The variables that Kubernetes sets in each container for a Service whose name begins with "kafka"."""
 _CONTINUATION: Final = re.compile(r"(\\\\)|\\\r?\n[ \t]*")
 _MEANT_EMPTY: Final = "_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM"
 """An empty value turns off the check of host names."""
@@ -72,12 +72,12 @@ _MEANT_EMPTY: Final = "_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM"
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """A configuration file, and what the log should say about it, a line each."""
+    """A configuration file, with the remarks to log about it."""
 
     text: str
     roles: frozenset[str]
     remarks: tuple[str, ...] = ()
-    refusals: tuple[str, ...] = ()  # why the node must not start, beside what it finds in the file
+    refusals: tuple[str, ...] = ()  # reasons not to start, besides those that the node finds in the file
     first_users: tuple[FirstUser, ...] = ()
     first_topics: tuple[FirstTopic, ...] = ()
     log_level: str = "INFO"
@@ -155,7 +155,7 @@ def log_level_of(variable: str, value: str, remarks: list[str]) -> str:
 
 def _complete(found: dict[str, str], environment: Mapping[str, str], hostname: str, run_folder: str) -> frozenset[str]:
     """Adds what a container needs. Returns the roles of the node."""
-    if found.get("broker.id", "-1") == "-1":  # ZooKeeper chose one
+    if found.get("broker.id", "-1") == "-1":  # with ZooKeeper, this value meant an automatic id
         found.pop("broker.id", None)
         found.setdefault("node.id", _node_id(found, hostname))
     roles = frozenset(role.strip() for role in found.setdefault("process.roles", _default_roles(found)).split(","))
@@ -192,7 +192,9 @@ def setting_name(variable: str) -> str:
 
 
 def unescaped(variable: str, text: str) -> str:
-    """The images copy a value into a file as it is, so Java's escapes count in variables, too."""
+    """Resolves Java's escapes. The images copy a value into a properties file unchanged, so escapes work in variables,
+    too.
+    """
     try:
         return javaproperties.unescape(_CONTINUATION.sub(r"\1", text)).strip()
     except javaproperties.InvalidUEscapeError:
@@ -212,13 +214,17 @@ def _name_quorum(found: dict[str, str], environment: Mapping[str, str]) -> None:
 
 
 def _node_id(found: Mapping[str, str], hostname: str) -> str:
-    """In a cluster, the number at the end of the host name, as the pods of a StatefulSet have it: klamm-0, klamm-1."""
+    """Returns the default node id. In a cluster, it is the number at the end of the host name, as in the pods klamm-0
+    and klamm-1 of a StatefulSet.
+    """
     ordinal = re.search(r"-([0-9]+)$", hostname.partition(".")[0])
     return ordinal[1] if ordinal and "," in found.get(VOTERS.name, "") else "1"
 
 
 def _default_roles(found: Mapping[str, str]) -> str:
-    """A node that is not among several voters is a broker alone, as the pods that are added to a StatefulSet are."""
+    """Returns the default roles. A node that is not one of several voters, such as a pod added to a StatefulSet, is
+    only a broker.
+    """
     voters = [voter.partition("@")[0].strip() for voter in found.get(VOTERS.name, "").split(",")]
     return "broker" if len(voters) > 1 and (found.get("node.id") or found["broker.id"]) not in voters else _ROLES
 
@@ -256,10 +262,10 @@ def _parts(text: str) -> list[_Listener]:
 
 
 def _default_listeners(found: dict[str, str], *, has_inside: bool) -> list[_Listener]:
-    """The listeners of a container that names none. None of them is a way around the protection of another.
+    """Returns the listeners for a container that names none. No added listener may bypass the protection of another.
 
-    A listener for Kafka clients that the protocol map leaves out is protected like one that it has. GRPC is then left
-    to the node, which opens it to this container alone.
+    A listener for Kafka clients that is missing from the protocol map gets the protection of one that is in it. GRPC is
+    then left to the node, which opens it only to this container.
     """
     protocols = _protocols(found)
     names = [name for name in _PORTS if has_inside or name != INSIDE_LISTENER]
@@ -274,7 +280,7 @@ def _default_listeners(found: dict[str, str], *, has_inside: bool) -> list[_List
 
 
 def _protocols(found: Mapping[str, str]) -> dict[str, str]:
-    """By the names of listeners. As in Kafka, a listener may also have the name of its protocol."""
+    """Returns the protocol of each listener by name. As in Kafka, a listener may also be named after its protocol."""
     pairs = (part.upper().partition(":") for part in found.get(PROTOCOL_MAP, "").split(","))
     return {name: name for name in SECURITY_PROTOCOLS} | {name.strip(): protocol.strip() for name, _, protocol in pairs}
 
@@ -325,14 +331,18 @@ def _complete_listeners(found: dict[str, str], roles: frozenset[str], hostname: 
 
 
 def is_protected(found: Mapping[str, str]) -> bool:
-    """True if a listener for clients has TLS or logins, and none for Kafka clients is without. `found` is its file."""
+    """True if a listener for clients has TLS or logins, and no listener for Kafka clients is open. `found` holds the
+    node's settings.
+    """
     controllers = _controller_names(found)
     names = [each.name.upper() for each in _parts(found.get("listeners", "")) if each.name.upper() not in controllers]
     return _first_protected(names, _protocols(found)) is not None and open_listener(found) is None
 
 
 def open_listener(found: Mapping[str, str]) -> str | None:
-    """Where a program in the container reaches its node without TLS or login: host:port. `found` is its file."""
+    """Returns the host:port at which a program in the container reaches its node without TLS or login. `found` holds
+    the node's settings.
+    """
     protocols, others = _protocols(found), {*_controller_names(found), GRPC_LISTENER, NODES_LISTENER}
     for name, host, port in _parts(found.get("listeners", "")):
         if name.upper() not in others and protocols.get(name.upper(), _PLAINTEXT) == _PLAINTEXT:

@@ -34,16 +34,18 @@ from .zookeeper import FOUND_QUORUM, WAY_OUT
 logger = logging.getLogger(__name__)
 
 _FOUND_VOTERS_WAIT_S: Final = 120
-"""Voters that were found by their names may have found others. Then they never answer as this one needs it."""
+"""How long to wait for voters that were found by host name. They may have found a different list, and then never
+confirm this one.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class FirstStart:
     """What the variables of the container say about the first start."""
 
-    new_quorum: bool | None = None  # None: the other controllers must tell
+    new_quorum: bool | None = None  # None: ask the other controllers
     notes: Path | None = None
-    users: Callable[[], Sequence[ScramCredential]] = tuple  # those who can log in from the start
+    users: Callable[[], Sequence[ScramCredential]] = tuple  # the users who can log in from the start
 
     async def format_if_new(self, config: ControllerConfig, log_dirs: Sequence[Path]) -> None:
         """Formats the controller's folder if this is its first start. `log_dirs` are those of a broker beside it.

@@ -23,7 +23,8 @@ class FirstTopic(NamedTuple):
 def take_first_topics(found: dict[str, str], environment: Mapping[str, str]) -> tuple[FirstTopic, ...]:
     """Reads CREATE_TOPICS, and takes KAFKA_CREATE_TOPICS out of the settings.
 
-    In a file without ZooKeeper the latter is a leftover: only wurstmeister's image knows it, and that needs one.
+    Without ZooKeeper settings, KAFKA_CREATE_TOPICS is a leftover: only wurstmeister's image reads it, and that image
+    needs ZooKeeper.
 
     :raises KafkaConfigurationError: one has another form
     """

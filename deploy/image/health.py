@@ -1,6 +1,6 @@
 """Asks the node and the registry of this container whether they are ready: exit code 0 or 1.
 
-Docker runs it every few seconds. It imports nothing of Klamm, which would take longer than all the rest.
+Docker runs it every few seconds. It imports nothing of Klamm, so that it starts quickly.
 """
 
 import os

@@ -19,7 +19,10 @@ _SECONDS_MAX: Final = 30
 
 
 class KubernetesSecret:
-    """A secret that exists. The account needs the verbs get and update for it, and nothing else."""
+    """A secret in the pod's own namespace, read and written through the Kubernetes API with the pod's account.
+
+    The secret must exist. The account needs only the verbs get and update for it.
+    """
 
     def __init__(self, name: str, environment: Mapping[str, str], account: Path) -> None:
         """`account` is the folder with the files token, ca.crt and namespace.
@@ -34,7 +37,7 @@ class KubernetesSecret:
         self.namespace: Final = (account / "namespace").read_text().strip()
 
     def set_default(self, key: str, make: Callable[[], bytes]) -> bytes:
-        """Returns the value of a key, and first stores `make()` if there is none. All who race get the same value.
+        """Returns the value of a key, after storing `make()` if there is none. Pods that race all get the same value.
 
         :raises OSError: the API server cannot be reached, or refuses
         """

@@ -24,19 +24,19 @@ _PAUSE_S: Final = 0.5
 _ANSWER_S: Final = 2
 _SEARCH_S: Final = 20
 _ONE_MORE_S: Final = 5
-"""How long the names must stay the same before no further one is expected."""
+"""How long the set of names must stay the same before the search stops waiting for more."""
 
 
 class Network:
-    """What a container can tell about others."""
+    """The checks that a container can make on other hosts."""
 
     def existing(self, hosts: Sequence[str]) -> set[str]:
-        """Those that have an address."""
-        return _passing(hosts, lambda host: socket.getaddrinfo(host, None))
+        """Returns the hosts whose names resolve."""
+        return _filter_in_parallel(hosts, lambda host: socket.getaddrinfo(host, None))
 
     def controllers(self, hosts: Sequence[str]) -> set[str]:
-        """Those that listen at the port for controllers."""
-        return _passing(hosts, lambda host: socket.create_connection((host, FOUND_PORT), _ANSWER_S).close())
+        """Returns the hosts that listen on the controller port."""
+        return _filter_in_parallel(hosts, lambda host: socket.create_connection((host, FOUND_PORT), _ANSWER_S).close())
 
     def now_s(self) -> float:
         return time.monotonic()
@@ -46,7 +46,8 @@ class Network:
 
 
 def find_voters(row: Row, folder: str, network: Network | None = None) -> tuple[int, ...]:
-    """The numbers of the controllers; none if this broker is not one of several. At a first start, it takes seconds.
+    """Returns the numbers of the controllers, or none if this broker is alone. The first start waits some seconds for
+    the others.
 
     :raises DataFolderError: the controller's folder is damaged
     """
@@ -77,8 +78,8 @@ def _look(row: Row, network: Network) -> tuple[int, ...]:
     return ()
 
 
-def _passing(hosts: Sequence[str], ask: Callable[[str], object]) -> set[str]:
-    """Asks for all at once. Nothing can interrupt the search for a name, which takes long without a name server."""
+def _filter_in_parallel(hosts: Sequence[str], ask: Callable[[str], object]) -> set[str]:
+    """Checks all hosts in parallel. A name lookup cannot be interrupted, and takes long if there is no name server."""
     passed: list[str] = []
 
     def try_one(host: str) -> None:

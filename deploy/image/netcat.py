@@ -19,8 +19,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="nc")
     parser.add_argument("-z", action="store_true", help="only connect")
     parser.add_argument("-v", action="count", help="say what happens")
-    parser.add_argument("-w", type=lambda text: float(text.removesuffix("s")), metavar="SECONDS", help="wait so long")
-    parser.add_argument("-q", type=float, metavar="SECONDS", help="after the end of the input, wait so long")
+    parser.add_argument("-w", type=lambda text: float(text.removesuffix("s")), metavar="SECONDS", help="the timeout")
+    parser.add_argument("-q", type=float, metavar="SECONDS", help="the timeout after the end of the input")
     parser.add_argument("-n", "-N", action="store_true", help="has no effect")
     parser.add_argument("host")
     parser.add_argument("port", type=int)
@@ -39,7 +39,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _copy(connection: socket.socket, wait_s: float | None, last_wait_s: float | None) -> None:
-    """Ends when the other side does, or is silent for too long."""
+    """Copies data in both directions until the server closes the connection or stays silent for too long."""
     sources = [connection.fileno(), sys.stdin.fileno()]
     while ready := select.select(sources, [], [], wait_s)[0]:
         if connection.fileno() in ready:

@@ -1,4 +1,4 @@
-"""The names that Bitnami's, Debezium's and older images have for what Apache Kafka's image calls otherwise."""
+"""Translates the variables of Bitnami's, Debezium's and older images into those of Apache Kafka's image."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _COMMANDS: Final = {
     "PORT_COMMAND": "KAFKA_ADVERTISED_LISTENERS",
     "RACK_COMMAND": "KAFKA_BROKER_RACK",
 }
-"""Those images run these in a shell, for the value of another variable."""
+"""Other images run these variables as shell commands to compute the value of another variable."""
 _WITHOUT_PREFIX: Final = {
     "NODE_ID": "node.id",
     "BROKER_ID": "node.id",
@@ -57,7 +57,9 @@ def with_apaches_names(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_for_apaches_image(environment: Mapping[str, str]) -> bool:
-    """Then Bitnami's variables are leftovers. They have no effect there, and could weaken the cluster here."""
+    """True if the variables were written for Apache's image. Any of Bitnami's variables are then leftovers, which have
+    no effect there and could weaken the cluster here.
+    """
     of_bitnami = (f"{_CFG}PROCESS_ROLES", f"{_CFG}LISTENERS")
     return "KAFKA_PROCESS_ROLES" in environment and environment.keys().isdisjoint(of_bitnami)
 
@@ -78,7 +80,7 @@ def _apaches_name(variable: str) -> str:
 
 
 def command_refusals(environment: Mapping[str, str], exists: Callable[[str], bool]) -> list[str]:
-    """One for each variable with a shell command, and one for Bitnami's first-run scripts.
+    """Returns a refusal for each variable with a shell command, and one for Bitnami's first-run scripts.
 
     Without their results, all nodes would have the same id or address, or lack settings that protect them.
     """
@@ -96,7 +98,9 @@ def command_refusals(environment: Mapping[str, str], exists: Callable[[str], boo
 
 
 def unknown_image_refusals(found: Mapping[str, str], environment: Mapping[str, str]) -> list[str]:
-    """One if the scripts of some other image would have made the listeners. The node would start open, or alone."""
+    """Returns a refusal if another image's scripts would have set up the listeners. Without them, the node would start
+    unprotected or alone.
+    """
     names = sorted(name for name, value in environment.items() if value and _OF_UNKNOWN_IMAGES.fullmatch(name))
     if not names or not found.keys().isdisjoint(("listeners", "advertised.listeners")):
         return []
@@ -108,7 +112,7 @@ def unknown_image_refusals(found: Mapping[str, str], environment: Mapping[str, s
 
 
 def folder_on_volume(is_mounted: Callable[[str], bool], environment: Mapping[str, str]) -> str | None:
-    """The folder of another image, if the data must be there to outlive the container."""
+    """Returns another image's data folder if the data must be stored there to outlive the container."""
     if any(map(is_mounted, ("/bitnami", "/bitnami/kafka", _BITNAMI_DATA))):
         return _BITNAMI_DATA
     is_wurstmeisters = "KAFKA_ZOOKEEPER_CONNECT" in environment and is_mounted("/kafka")
@@ -116,7 +120,9 @@ def folder_on_volume(is_mounted: Callable[[str], bool], environment: Mapping[str
 
 
 def _translate_without_prefix(found: dict[str, str], environment: Mapping[str, str]) -> None:
-    """Other programs may use these names, too, so each setting under Kafka's name comes first."""
+    """Translates variables without a prefix. Other programs may use these names too, so a setting under Kafka's name
+    takes precedence.
+    """
     if roles := _NODE_ROLES.get(environment.get("NODE_ROLE", "")):
         found.setdefault("process.roles", roles)
     for variable, name in _WITHOUT_PREFIX.items():
@@ -126,7 +132,7 @@ def _translate_without_prefix(found: dict[str, str], environment: Mapping[str, s
 
 
 def _translate_first_controllers(found: dict[str, str], read: Callable[[str], str]) -> None:
-    """Each is id@host:port:directory id (KIP-853)."""
+    """Translates the list of first controllers. Each has the form id@host:port:directory-id (KIP-853)."""
     if path := found.pop("initial.controllers.file", ""):
         if not (text := read(path).strip()) and "controller" in found.get("process.roles", "controller"):
             raise KafkaConfigurationError(f"KAFKA_INITIAL_CONTROLLERS_FILE={path}: the file is missing or empty")

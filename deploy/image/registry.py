@@ -1,4 +1,4 @@
-"""The schema registry of a container: alone, or in a process of its own beside the node.
+"""Runs the schema registry of a container, either alone or in a separate process beside the node.
 
 `python -m klamm.deploy.image.registry ADVERTISED` is that process. ADVERTISED is the node's gRPC address for clients.
 """
@@ -56,7 +56,7 @@ def registry_settings(variables: RegistryVariables, grpc_servers: str) -> Regist
 
 
 def _from_java(variables: RegistryVariables) -> dict[str, str]:
-    """The SDK takes a user and a password, and files in PEM."""
+    """Translates the settings of Java's client. The SDK takes a user and a password, and files in PEM format."""
     protocol = variables.properties.get("kafkastore.security.protocol", "PLAINTEXT")
     mechanism = variables.properties.get("kafkastore.sasl.mechanism", "GSSAPI")
     java = ClientSettings((), variables.of_javas_client | {"security.protocol": protocol, "sasl.mechanism": mechanism})
@@ -74,7 +74,9 @@ def _from_java(variables: RegistryVariables) -> dict[str, str]:
 
 
 def _is_open_by_accident(settings: RegistrySettings) -> bool:
-    """A node trusts its own container, and a registry without a login would pass that trust on to the network."""
+    """True if the registry would bypass the node's protection. A node trusts its own container, and a registry without
+    a login would pass that trust on to the network.
+    """
     is_private = all(each.address.is_loopback for each in settings.listeners)
     return settings.client["security_protocol"] == "PLAINTEXT" and not settings.is_open and not is_private
 
@@ -98,7 +100,9 @@ class RegistryBesideNode:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self, node: Address, advertised: Address) -> None:
-        """Both are gRPC addresses: where this container reaches its node, and what the node tells clients."""
+        """Starts the registry. It takes two gRPC addresses: the one at which this container reaches its node, and the
+        one that the node advertises.
+        """
         self._environment[SERVERS] = f"{GRPC}{node}"
         threading.Thread(target=self._keep_running, args=(advertised,), daemon=True).start()
 

@@ -23,13 +23,19 @@ from .tools.client_settings import ClientSettings
 
 GRPC: Final = "GRPC://"
 _ADVICE: Final = f"give the brokers a listener {GRPC}0.0.0.0:9192, and set {SERVERS}={GRPC}HOST:9192"
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 _CONNECT_SECONDS: Final = 5.0
 _CHUNK_BYTES: Final = 1 << 16
 
 
 def find_brokers(servers: str, properties: Mapping[str, str]) -> str:
-    """Returns gRPC addresses. It waits until a broker answers. :raises KafkaConfigurationError: none can be asked"""
+    """Returns the gRPC addresses of the brokers, and waits until one of them answers.
+
+    Variables for Confluent's registry name the brokers' ports for Kafka clients. Klamm's registry speaks gRPC, so it
+    asks each broker for that port.
+
+    :raises KafkaConfigurationError: none can be asked
+    """
     named = ClientSettings.at(servers).servers
     if servers.upper().startswith(GRPC):
         return ",".join(map(str, named))
@@ -39,7 +45,7 @@ def find_brokers(servers: str, properties: Mapping[str, str]) -> str:
     if not (found := _ask(named)):
         print(f"Waiting for a broker at {servers} to tell its gRPC port. If none does, {_ADVICE}", file=sys.stderr)
     while not found:
-        time.sleep(_LOOK_SECONDS)
+        time.sleep(_POLL_SECONDS)
         found = _ask(named)
     return ",".join(map(str, found))
 
@@ -57,7 +63,11 @@ def _ask(named: tuple[BrokerAddress, ...]) -> list[BrokerAddress]:
 
 
 def relay_if_needed(advertised: Address, real: Address) -> None:
-    """Passes the connections to an advertised loopback address on to the real one, for as long as the process runs."""
+    """Forwards connections from an advertised loopback address to the real one, for as long as the process runs.
+
+    A single node often advertises its gRPC port at localhost, for programs outside of containers. The relay makes that
+    address work in this container, too.
+    """
     if not advertised.is_loopback or (real.is_loopback and real.port == advertised.port):
         return
     host = "127.0.0.1" if advertised.host == "localhost" else advertised.host

@@ -36,10 +36,10 @@ _PROTECTS: Final = re.compile(r"resource\.extension\.class|rest\.servlet\.init.*
 
 @dataclass(frozen=True, slots=True)
 class RegistryVariables:
-    """What the variables say."""
+    """The registry's settings as the variables give them."""
 
     servers: str
-    """As they were given: mostly the brokers' ports for Kafka clients."""
+    """The servers as they were given. Usually these are the brokers' ports for Kafka clients."""
     properties: dict[str, str] = field(repr=False)
     of_javas_client: dict[str, str] = field(repr=False)
     """The login and the stores for the brokers, by their names in Java."""

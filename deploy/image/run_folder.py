@@ -1,4 +1,5 @@
-"""What the programs of one container leave for each other: the node's file, and the results of Kafka's tools.
+"""The folder in which the programs of one container share files: the node's configuration, and the results of Kafka's
+tools.
 
 Scripts for Kafka's images prepare a broker with `kafka-storage` and `kafka-configs` before they start it. Klamm's node
 formats its folder itself, so these tools only note here what it has to begin with.
@@ -20,7 +21,7 @@ from .security_variables import FirstUser
 NODE_FILE: Final = "node.properties"
 FIRST_CONTROLLERS: Final = "first-controllers"
 GRPC_ADDRESS: Final = "grpc-address"  # for the command `klamm` in root/opt/kafka/bin
-REGISTRY_URL: Final = "registry-url"  # for the same
+REGISTRY_URL: Final = "registry-url"  # also for that command
 _FIRST_USERS: Final = "first-users"
 FOLDER: Final = Path(
     os.environ.get("KLAMM_RUN_FOLDER") or RUN_FOLDER
@@ -38,7 +39,7 @@ def read(name: str) -> str:
     """The text of a file, or "" if there is none."""
     if not (FOLDER / name).exists():
         return ""
-    make_private(FOLDER)  # nobody else may have put it there
+    make_private(FOLDER)  # ignore a file that another user has put there
     return (FOLDER / name).read_text(encoding="utf-8")
 
 
@@ -51,6 +52,6 @@ def note_user(name: str, mechanism: str, password: str) -> None:
 
 
 def noted_users() -> list[FirstUser]:
-    """Those of `note_user`."""
+    """Returns the users that `note_user` has added."""
     notes = map(json.loads, read(_FIRST_USERS).splitlines())
     return [FirstUser(name, ScramMechanism(number), password) for name, number, password in notes]

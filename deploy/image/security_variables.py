@@ -1,4 +1,4 @@
-"""The variables for TLS and SASL that are no settings of Kafka, but belong to one of its images.
+"""Translates the variables for TLS and SASL that are not Kafka settings, but belong to one of its images.
 
     Apache, Confluent   KAFKA_SSL_*_FILENAME and KAFKA_SSL_*_CREDENTIALS name files in /etc/kafka/secrets
     all of them         KAFKA_OPTS names the JAAS file
@@ -56,7 +56,7 @@ class Files(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FirstUser:
-    """A user of SCRAM with whom a new cluster begins."""
+    """A SCRAM user that a new cluster starts with."""
 
     name: str
     mechanism: ScramMechanism
@@ -64,7 +64,7 @@ class FirstUser:
 
 
 def without_security_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """The variables that `translate_security` has no use for."""
+    """Returns the variables that `translate_security` does not use."""
     environment, is_bitnamis = _with_newer_names(environment), _is_for_bitnami(environment)
     return {
         name: _JAAS_OPTION.sub("", value) if name in _OPTIONS else value
@@ -96,7 +96,9 @@ def translate_security(
 
 
 def _with_newer_names(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Bitnami's older images had one client. In files for other images, these names may mean anything."""
+    """Renames the variables of Bitnami's older images, which had a single client. In files for other images these names
+    may mean something else.
+    """
     if environment.keys().isdisjoint(_BITNAMIS_LISTENERS):
         return environment
     renamed = {newer: environment[older] for older, newer in _OLDER_NAMES.items() if older in environment}
@@ -122,7 +124,7 @@ class _Bitnami:
         names = [part.partition("://")[0].strip().upper() for part in listeners.split(",")]
         self._controller = found.get("controller.listener.names", CONTROLLER_LISTENER).split(",")[0].strip().upper()
         self._protocols = {name: mapped.get(name, name) for name in (*names, self._controller)}
-        # Not for a file that may be meant for another image, which has none.
+        # A file that may be meant for another image gets no defaults, because that image has none.
         self._has_default_password = not environment.keys().isdisjoint(_BITNAMIS_LISTENERS)
 
     def translate_tls(self) -> None:
@@ -189,7 +191,9 @@ class _Bitnami:
         )
 
     def _may_lack_defaults(self, listeners: list[str]) -> bool:
-        """True if that depends on the image's version, which is unknown. The stricter behavior is chosen then."""
+        """True if it depends on the unknown version of Bitnami's image whether the defaults apply. The stricter
+        behavior is then chosen.
+        """
         return "zookeeper.connect" in self._found and _KNOWN_TO_OLD_IMAGES.isdisjoint(listeners)
 
     def _users(self, names_variable: str, passwords_variable: str, default_name: str) -> dict[str, str]:
@@ -208,7 +212,9 @@ class _Bitnami:
         return dict(zip(names, secrets, strict=True))
 
     def _variable(self, name: str) -> str:
-        """Each can also be in a file, which the same name with _FILE says."""
+        """Returns a variable's value. It can also come from a file, whose path is in the variable with the suffix
+        _FILE.
+        """
         path = self._environment.get(f"KAFKA_{name}_FILE")
         value = (self._files.read(path) if path else "") or self._environment.get(f"KAFKA_{name}", "")
         if path and not value.strip():

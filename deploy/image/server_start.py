@@ -10,13 +10,13 @@ from typing import Final
 from ...cluster.settings.config_file import read_text
 from ...proto.errors import KafkaConfigurationError
 
-_OF_THE_IMAGES: Final = re.compile(r"(/etc/kafka|(.*/)?config)/(kraft/)?(server|kafka)\.properties")
-"""Kafka's images have these files, or make them of the variables."""
+_DEFAULT_FILES: Final = re.compile(r"(/etc/kafka|(.*/)?config)/(kraft/)?(server|kafka)\.properties")
+"""Kafka's images ship these files, or generate them from the variables."""
 _USAGE: Final = "use kafka-server-start FILE [--override NAME=VALUE]..."
 
 
 def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
-    """The text of the file, and a variable for each setting that overrides it.
+    """Reads the arguments of `kafka-server-start`. Returns the text of the file, and a variable for each override.
 
     :raises KafkaConfigurationError: they have another form, or the file cannot be read
     """
@@ -29,5 +29,5 @@ def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
             raise KafkaConfigurationError(_USAGE)
         words = name.replace("_", "__").replace("-", "___").replace(".", "_")
         variables[f"KAFKA_{words.upper()}"] = value.replace("\\", "\\\\")
-    is_left_out = _OF_THE_IMAGES.fullmatch(arguments[0]) and not path.exists()
+    is_left_out = _DEFAULT_FILES.fullmatch(arguments[0]) and not path.exists()
     return "" if is_left_out else read_text(path), variables

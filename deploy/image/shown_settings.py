@@ -1,4 +1,4 @@
-"""A configuration file as it may be shown: without passwords and keys. Pure."""
+"""Hides the passwords and keys in a configuration file, so that it can be shown. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ...cluster.settings.node_config import looks_secret
 
 _HIDDEN: Final = "[hidden]"
 _SETTING: Final = re.compile(r"^(?P<name>[^=\n]*)=(?P<value>(?:\\.|[^\\\n])*)", re.MULTILINE | re.DOTALL)
-# By words, and not by the declared settings alone: the file is shown before it is checked, also with a misspelt name.
+# Secrets are also recognized by words in their names, because the file is shown before misspelled names are refused.
 _SECRET_NAME: Final = re.compile(
     r"passw|secret|credential|jaas|user\.info|^user_|\.(key|token|license)$", re.IGNORECASE
 )

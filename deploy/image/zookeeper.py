@@ -1,9 +1,8 @@
-"""The settings of a container that was a broker with ZooKeeper.
+"""Translates the settings of a container that used to be a broker with ZooKeeper.
 
 A single such broker becomes its own controller. Several must not, because each would be a cluster of its own, and none
 of them is told where the others are. If their host names are numbered, they can find each other (`neighbours.py`).
 Otherwise a broker is refused if anything shows that it is not the only or the first one.
-
 """
 
 from __future__ import annotations
@@ -18,10 +17,12 @@ from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER
 from ...controller.config import QUORUM_ID, VOTERS
 
 FOUND_PORT: Final = 9797
-"""Where voters that have found each other listen. None knows the listeners of the others, so it is an unusual one."""
+"""The port of voters that have found each other by name. It is an unusual one, because they do not know each other's
+listeners.
+"""
 VOTERS_MAX: Final = 3
 FOUND_QUORUM: Final = "zookeeper-"
-"""What the name of a quorum begins with if its voters have found each other."""
+"""The prefix of the name of a quorum whose voters have found each other by name."""
 _CONNECT: Final = "zookeeper.connect"
 _CONTROLLER_NAMES: Final = "controller.listener.names"
 _OF_A_QUORUM: Final = ("process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers")
@@ -53,13 +54,13 @@ class Row:
     before: str
     after: str
     own: int
-    id_offset: int  # from the number to the id
+    id_offset: int  # a broker's id minus the number in its host name
     zookeeper: str
     size_min: int  # 1 if nothing shows that there are others
 
     @property
     def numbers(self) -> range:
-        """Those that the first three may have."""
+        """Returns the numbers that the first three brokers may have."""
         return range(0 if self.id_offset >= 0 else 1, VOTERS_MAX + 1)
 
     def host(self, number: int) -> str:
@@ -70,7 +71,9 @@ class Row:
         return ",".join(f"{each + self.id_offset}@{self.host(each)}:{FOUND_PORT}" for each in numbers)
 
     def quorum_id(self, numbers: Sequence[int]) -> str:
-        """Controllers refuse each other unless they had the same ZooKeeper, and have found the same voters."""
+        """Returns the quorum's name. It differs unless the controllers had the same ZooKeeper and have found the same
+        voters.
+        """
         digest = hashlib.sha256(f"{self.zookeeper} {self.voters(numbers)}".encode())
         return f"{FOUND_QUORUM}{digest.hexdigest()[:16]}"
 
@@ -108,7 +111,9 @@ def replace_zookeeper(
 
 
 def _remove_control_plane(found: dict[str, str]) -> None:
-    """Kafka's controller called brokers at this listener (KIP-291). By its name, it would pass for the quorum's."""
+    """Removes the listener at which Kafka's controller called brokers (KIP-291). Its name could be mistaken for that of
+    the quorum's listener.
+    """
     if found.get("control.plane.listener.name", "").upper() != CONTROLLER_LISTENER:
         return
     for key in found.keys() & {"listeners", "advertised.listeners"}:
@@ -117,7 +122,7 @@ def _remove_control_plane(found: dict[str, str]) -> None:
 
 
 def _row(found: Mapping[str, str], *, has_others: bool) -> Row | None:
-    """None unless the name at which other brokers reach this one has a number, which its id follows."""
+    """Returns the row of this broker, or None unless its host name has a number that corresponds to its id."""
     listener = found.get("inter.broker.listener.name") or found.get("security.inter.broker.protocol", "PLAINTEXT")
     advertised = re.findall(r"([\w-]+)://([^:,]*)", found.get("advertised.listeners", ""))
     place = _IN_A_ROW.fullmatch(next((host for name, host in advertised if name.upper() == listener.upper()), ""))
@@ -149,7 +154,9 @@ def _signs_of_others(found: Mapping[str, str], hostname: str) -> list[str]:
 
 
 def _is_not_the_first(host: str) -> bool:
-    """Also true for the number 0, because the one with the number 1 cannot tell that it is the second."""
+    """True if the name shows that this is not the first broker. That includes the number 0, because broker 1 cannot
+    tell that it is the second.
+    """
     name = host.lower().partition(".")[0]
     place = _PLACE_IN_A_ROW.fullmatch(name)
     return (place is not None and place[1] not in _FIRST_IDS[1:]) or _LATER_PLACE.fullmatch(name) is not None

@@ -109,8 +109,8 @@ class ClusterObserver:
         """Returns the name of the active controller, or None."""
         return active_controller(self.quorum())
 
-    def quorum_is_whole(self) -> bool:
-        """True if all controllers have the whole metadata log."""
+    def quorum_is_caught_up(self) -> bool:
+        """True if all controllers have the complete metadata log."""
         quorum = self.quorum()
         if quorum is None or len(quorum.nodes) < len(self._layout.controllers):
             return False

@@ -58,7 +58,7 @@ class ClusterProcesses:
         self.identities: dict[str, ProcessIdentity] = dict(identities or {})
 
     def add_registries(self, layout: ClusterLayout) -> None:
-        """Goes on with the same layout, which now has a schema registry."""
+        """Switches to a layout that has a schema registry and is otherwise the same."""
         self._layout = layout
 
     def state(self, spec: NodeSpec) -> ProcessState:

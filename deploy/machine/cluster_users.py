@@ -1,4 +1,4 @@
-"""The users of a running secure cluster, and what they may do, for tests that need more than the two first ones."""
+"""Adds users to a running secure cluster and gives them rights, for tests that need more than "app" and "admin"."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _WAIT_SECONDS_MAX: Final = 30.0
 
 
 class ClusterUsers:
-    """Changes count at all running brokers when a method returns."""
+    """Manages the users of a cluster. When a method returns, all running brokers know its change."""
 
     def __init__(self, layout: ClusterLayout, observer: Callable[[], ClusterObserver]) -> None:
         self.layout = layout

@@ -1,6 +1,6 @@
 """Starts and stops the control process of `klamm up --testing` (`testing/control_main.py`).
 
-It is known by its socket: it runs if that accepts connections. Hold the lock of the cluster's folder.
+The process counts as running if its socket accepts connections. Callers must hold the lock of the cluster's folder.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ _STOP_SECONDS_MAX: Final = 5.0
 
 
 def command_socket(layout: ClusterLayout) -> Path:
-    """Where other programs reach the process. The name is no longer than a port's, so the path is not too long."""
+    """Returns the socket for calls from other programs. Its name is no longer than a port number, so the path fits the
+    limit.
+    """
     return layout.control_socket.with_name("calls")
 
 

@@ -11,7 +11,7 @@ _CONTENT: Final = b"# Written by klamm: this folder may have passwords and keys.
 
 
 def ignore_in_git(folder: Path, own_names: Collection[str] = ()) -> None:
-    """Does nothing if the folder has other files than these: it may be a project's own, such as the current one."""
+    """Writes a .gitignore, unless the folder contains other files than these. Such a folder may belong to a project."""
     if all(path.name in own_names for path in folder.iterdir()):
         (folder / _FILE).touch(0o600)
         (folder / _FILE).write_bytes(_CONTENT)

@@ -20,7 +20,7 @@ _STATUS: Final = (
 )
 _SIGNALS_OF_GLIBC: Final = 0b11 << 31  # 32 and 33
 _FILES: Final = ("limits", "cgroup", "oom_score_adj", "personality", "coredump_filter")
-_NO_MATTER: Final = frozenset(
+_IGNORED_VARIABLES: Final = frozenset(
     {AWAITED_BROKERS_VARIABLE, TOKEN_VARIABLE, "PYTEST_CURRENT_TEST", "PWD", "OLDPWD", "SHLVL", "_", "COLUMNS", "LINES"}
 )
 """Variables that change often, and that no module reads while it is imported. Each node gets its own values anyway."""
@@ -48,12 +48,14 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
 
 
 def variables_that_matter(environment: Mapping[str, str]) -> dict[str, str]:
-    """The part of `inherited_state` that every system tells."""
-    return {name: value for name, value in {**_DEFAULTS, **environment}.items() if name not in _NO_MATTER}
+    """Returns the part of `inherited_state` that is available on every system."""
+    return {name: value for name, value in {**_DEFAULTS, **environment}.items() if name not in _IGNORED_VARIABLES}
 
 
 def _without_own_signals(line: str) -> str:
-    """A program that `make` starts ignores glibc's own signals, until its first thread. No node notices that."""
+    """Masks glibc's internal signals. A program started by `make` ignores them until its first thread starts, which no
+    node notices.
+    """
     name, _, value = line.partition(":")
     return f"{name}:{int(value, 16) & ~_SIGNALS_OF_GLIBC:x}" if name == "SigIgn" else line
 

@@ -1,4 +1,4 @@
-"""What a program and its launcher (`klamm.deploy.node.launcher`) say to each other.
+"""The messages between a program and its launcher (`klamm.deploy.node.launcher`).
 
 An order goes through a socket: which node to start, with which arguments, folder, environment and files. The node's
 status comes back through its own pipe, one line for each change: first "started PID START_TIME" or "refused REASON",

@@ -1,8 +1,8 @@
 """The launcher of this program, which starts the nodes of all its clusters as forks of one process.
 
-`klamm.deploy.node.launcher` is that process, and says why. It runs while a cluster needs it (`SharedLauncher.use`), or
-is kept for the next one, and ends with this program, even if that is killed. One that has been idle for long is
-replaced at the next order. Nodes that it cannot start are started without it.
+`klamm.deploy.node.launcher` is that process, and its docstring explains why it exists. It runs while a cluster needs it
+(`SharedLauncher.use`), or is kept for the next one, and ends with this program, even if that is killed. One that has
+been idle for long is replaced at the next order. Nodes that it cannot start are started without it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ NODE_PROGRAMS: Final = frozenset({"klamm.controller", "klamm.broker", "klamm.dep
 PYTHON: Final = (sys.executable, "-P", "-m")
 """The start of each command line that the launcher can take over, and of its own."""
 _LOST_EXIT_CODE: Final = 0
-"""As that of subprocess.Popen, if somebody else has waited for the process."""
+"""The exit code of a node whose real one is unknown. subprocess.Popen also reports 0 if another caller has waited for
+the process.
+"""
 _POLL_SECONDS: Final = 0.005
 _RESPONSE_SECONDS_MAX: Final = 60.0
 """The first answer of a launcher takes as long as its imports."""
@@ -98,7 +100,7 @@ class OrderedProcess:
 
     @property
     def is_running(self) -> bool:
-        """True also while nobody has asked whether it has started."""
+        """True if the process runs, or if `confirm` has not been called yet."""
         return not self._status_pipe.closed if self._process is None else self._process.is_running
 
     def confirm(self) -> ForkedProcess | None:
@@ -190,7 +192,9 @@ class _Launcher:
         self._process.wait()
 
     def forget(self) -> None:
-        """For a fork of this program, to which the launcher does not belong."""
+        """Drops the launcher without ending it. A fork of this program calls this, because the launcher belongs to its
+        parent.
+        """
         self._socket.close()
         self._process.returncode = 0
 
@@ -216,7 +220,7 @@ class SharedLauncher:
 
     @contextlib.contextmanager
     def use(self) -> Iterator[None]:
-        """The launcher can run as long as somebody uses it."""
+        """Keeps the launcher during the `with` block. It ends with its last user, unless `keep` was called."""
         with self._lock:
             self._users += 1
         try:
@@ -257,7 +261,9 @@ class SharedLauncher:
                 self._launchers.pop().end()
 
     def forget(self) -> None:
-        """For a fork of this program: the launchers are its parent's."""
+        """Drops all launchers without ending them. A fork of this program calls this, because they belong to its
+        parent.
+        """
         self._lock = threading.RLock()
         while self._launchers:
             self._launchers.pop().forget()

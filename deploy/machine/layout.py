@@ -36,8 +36,9 @@ CONFIG_FILE: Final = "node.properties"
 _LONG_PROCESS: Final = f"{CONTROLLER}-99"
 
 SMALL_CLUSTER_CONFIG: Final[Mapping[str, str]] = {"offsets.topic.num.partitions": "5"}
-"""Better than the defaults for brokers on one machine. With 50 partitions of __consumer_offsets, the first consumer of
-a group would wait for 150 replicas.
+"""Settings that suit brokers on one machine better than the defaults.
+
+With 50 partitions of __consumer_offsets, the first consumer of a group would wait for 150 replicas.
 """
 
 
@@ -114,7 +115,7 @@ class ClusterLayout:
     controller_config: Mapping[str, str]
     quorum_id: str
     racks: tuple[str, ...] = ()
-    network: NodeNetwork = TCP  # the way from node to node
+    network: NodeNetwork = TCP  # how the nodes reach each other
     is_secure: bool = False  # clients need TLS and a login (security_files.py)
     is_testing: bool = False  # the brokers take faults and commands from a control server
     registries: tuple[NodeSpec, ...] = ()  # the instances of the schema registry, which are not among `nodes`
@@ -270,7 +271,7 @@ def process_count(*, brokers: int, controllers: int, combined: bool) -> int:
 
 
 def local_network(folder: Path) -> NodeNetwork:
-    """The way from node to node for a cluster in this folder: sockets that only its user can reach.
+    """Returns the network for the nodes of a cluster in this folder: sockets that only its user can reach.
 
     They are in the folder itself, unless its path is too long for them.
     """

@@ -128,7 +128,7 @@ class NodeOrder:
         return self.process
 
     def abandon(self) -> None:
-        """If the process does not exist yet, it never will. Otherwise it goes on, and nobody hears that it is ready."""
+        """Cancels the start. A process that already exists keeps running, but nobody waits for it to become ready."""
         if self.process is not None and self.process.popen.stdout is not None:
             self.process.popen.stdout.close()
         elif self._ordered is not None:

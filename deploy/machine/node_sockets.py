@@ -114,7 +114,7 @@ def _link(path: Path, target: str) -> None:
 
 
 def _listens(path: Path) -> bool:
-    """A node that listens also handles SIGUSR2, which would end it otherwise."""
+    """True if the node listens. Only then does it handle SIGUSR2, which would otherwise end it."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         return probe.connect_ex(str(path)) in (0, errno.EAGAIN)

@@ -1,4 +1,4 @@
-"""Finds what the nodes of a cluster have warned of since some moment, for the report of a failed test."""
+"""Finds the warnings that a cluster's nodes have logged since a given moment, for the report of a failed test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .layout import NodeSpec
 
 LINES_MAX: Final = 20
 _READ_BYTES_MAX: Final = 1024 * 1024
-"""Of each log, only the end is read if it has grown by more than this."""
+"""If a log has grown by more than this, only its end is read."""
 _BEGINNING: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (WARNING|ERROR|CRITICAL) ")
 _LINE_LENGTH_MAX: Final = 400
 

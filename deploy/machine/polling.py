@@ -1,9 +1,9 @@
-"""Asks nodes until they give the wanted answer, and leaves them time to get there.
+"""Polls nodes until they give the wanted answer, with pauses that leave them time to work.
 
-A question to each node of a cluster costs milliseconds of processor time. Asked without a pause it would slow down the
-nodes that are starting or catching up, which is what the caller waits for. So the pause grows with the question's cost.
+Asking each node of a cluster costs milliseconds of processor time. Without pauses, polling would slow down the very
+nodes that the caller is waiting for. So the pause grows with the cost of the question.
 
-The clock here goes on while a test has stopped time (`real_time.py`).
+The clock in this module keeps running while a test has stopped time (`real_time.py`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PAUSE_SECONDS_MAX: Final = 0.1
 PAUSE_PER_SECOND_ASKED: Final = 4.0
 
 CANCELLED: Final[ContextVar[threading.Event | None]] = ContextVar("cancelled", default=None)
-"""In a thread that waits on behalf of a task: the event that is set when the task is cancelled."""
+"""The event that is set when a task is cancelled. It exists only in a thread that waits on behalf of that task."""
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ def monotonic() -> float:
 
 
 def poll(condition: Callable[[], T], *, deadline: float, quick_rounds: int = 0) -> T:
-    """The first true answer, or the last false one when the deadline (by `monotonic`) has passed.
+    """Returns the first true result, or the last false one once the deadline (by `monotonic`) has passed.
 
     The first `quick_rounds` are followed by a short pause, for an answer that is expected at any moment.
     """

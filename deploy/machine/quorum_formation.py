@@ -24,7 +24,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
     path = folder / _ID_FILE
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        write_whole(path, os.urandom(16).hex())
+        write_atomically(path, os.urandom(16).hex())
     return path.read_text(encoding="ascii").strip()
 
 
@@ -38,7 +38,7 @@ def mark_formed(folder: Path) -> None:
     (folder / _FORMED_FILE).touch()
 
 
-def write_whole(path: Path, text: str) -> None:
+def write_atomically(path: Path, text: str) -> None:
     """Replaces a file atomically, so that a full disk or a power failure cannot leave an empty one."""
     written = path.with_name(f"{path.name}.new")
     with written.open("w", encoding="utf-8") as file:

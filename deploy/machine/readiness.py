@@ -1,6 +1,4 @@
-"""Waits until a started cluster is ready: the quorum has a leader, and every broker knows that all brokers are
-unfenced.
-"""
+"""Waits until a started cluster is ready: the quorum has a leader, and every broker sees all brokers unfenced."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ ENDED_SUFFIX = ".ended"
 HAS_PROC = os.path.isdir("/proc/self")
 PYTHON = (sys.executable, "-I", "-S") if HAS_PROC else (sys.executable, "-P")
 """The start of the reaper's command line. With -S it would not find psutil."""
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 
 
 def process_start_time(pid: int) -> str | None:
@@ -112,11 +112,11 @@ def main(arguments: list[str]) -> int:
 
 def _nodes_when_owner_is_gone(owner_pid: int) -> set[tuple[int, str]]:
     pidfd = _open_pidfd(owner_pid)
-    # Without a pidfd, the owner's end shows in that this process gets another parent.
-    watched, look_s = ([0], _LOOK_SECONDS) if pidfd is None else ([0, pidfd], None)
+    # Without a pidfd, the reaper notices the owner's end when its parent process changes.
+    watched, poll_s = ([0], _POLL_SECONDS) if pidfd is None else ([0, pidfd], None)
     received = b""
     while True:
-        ready, _, _ = select.select(watched, [], [], look_s)
+        ready, _, _ = select.select(watched, [], [], poll_s)
         if not ready and os.getppid() == owner_pid:
             continue
         chunk = os.read(0, 65536) if 0 in ready else b""
@@ -139,7 +139,9 @@ def _kill(nodes: set[tuple[int, str]], token: str) -> bool:
 
 
 def _remove(folder: str) -> bool:
-    """As `shutil.rmtree`, whose import takes longer than everything else here. It follows no link, either."""
+    """Removes a folder without following links. It avoids `shutil`, whose import takes longer than everything else
+    here.
+    """
     if os.path.isdir(folder) and not os.path.islink(folder):
         _try(_empty, folder)
         _try(os.rmdir, folder)
@@ -148,7 +150,7 @@ def _remove(folder: str) -> bool:
 
 def _empty(folder: str) -> None:
     for _, folders, files, descriptor in os.fwalk(folder, topdown=False):
-        for name in (*files, *folders):  # links to folders are among the latter
+        for name in (*files, *folders):  # `os.walk` lists links to folders among the folders
             if not _try(os.unlink, name, dir_fd=descriptor):
                 _try(os.rmdir, name, dir_fd=descriptor)
 

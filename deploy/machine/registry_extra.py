@@ -1,4 +1,4 @@
-"""Whether the packages of the schema registry are installed. It imports none of them."""
+"""Checks whether the packages for the schema registry are installed, without importing them."""
 
 from __future__ import annotations
 
@@ -18,6 +18,9 @@ def has_registry_extra() -> bool:
 
 
 def check_registry_extra() -> None:
-    """:raises DeployError: it cannot"""
+    """:raises DeployError: the packages for the schema registry are not installed
+
+    :raises DeployError: it cannot
+    """
     if not has_registry_extra():
         raise DeployError("the schema registry needs more packages; install them with: pip install 'klamm[registry]'")

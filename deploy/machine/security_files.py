@@ -1,4 +1,4 @@
-"""What a secure cluster on this machine has besides a plain one: certificates, two users, and settings for its nodes.
+"""The files that only a secure local cluster has: certificates, two users, and settings for its nodes.
 
     <folder>/security/ca.pem          what clients must trust
     <folder>/security/brokers.pem     key and certificate of the brokers
@@ -27,7 +27,7 @@ ADMIN: Final = "admin"
 APP: Final = "app"
 """The user for the program that is tested. It has no rights until it is given some."""
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256")
-"""Both are made for each user. PLAIN checks the same passwords."""
+"""Each user gets credentials for both mechanisms. PLAIN checks the same passwords."""
 _FOLDER: Final = "security"
 _AUTHORITY: Final = "ca.pem"
 _BROKERS: Final = "brokers.pem"
@@ -43,7 +43,7 @@ RIGHTS: Final[Mapping[str, str]] = {
 
 
 def broker_config(folder: Path) -> dict[str, str]:
-    """The settings by which a broker lets nobody in without TLS and a login, at any of its ports."""
+    """Returns the settings that make a broker require TLS and a login at all of its ports."""
     return {
         "listener.security.protocol.map": "GRPC:SASL_SSL,KAFKA:SASL_SSL",
         "ssl.keystore.location": str(folder / _FOLDER / _BROKERS),
@@ -102,7 +102,8 @@ def create_secrets(folder: Path, host: str) -> None:
     authority = CertificateAuthority.create("Klamm on this machine", wall_time())  # its key is not kept
     key_store = authority.issue("klamm", hosts=[*dict.fromkeys((*_HOSTS, host))], days=AUTHORITY_DAYS)
     write_private(authority_path(folder), authority.certificate.decode())
-    write_private(folder / _FOLDER / _BROKERS, key_store.decode())  # the last one: see above
+    # Written last, because its existence shows that the secrets are complete.
+    write_private(folder / _FOLDER / _BROKERS, key_store.decode())
 
 
 def first_user_options(folder: Path) -> list[str]:

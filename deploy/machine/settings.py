@@ -53,7 +53,7 @@ OF_EACH_NODE: Final = frozenset(
         "node.socket.dir",
     }
 )
-"""Both roles have these too, but no two nodes can have the same value."""
+"""Both roles have these settings too, but each node needs its own value."""
 OF_CLUSTER: Final = frozenset(
     {
         "follower.replication.throttled.rate",
@@ -90,11 +90,11 @@ BROKER_SYNONYMS: Final[Mapping[str, str]] = {
     "segment.jitter.ms": "log.roll.jitter.ms",
     "segment.ms": "log.roll.ms",
 }
-"""A setting of topics stands for the default of all topics."""
+"""A topic setting is applied as the default for all topics."""
 
 
 class SortedSettings(NamedTuple):
-    """Settings as text, by their place."""
+    """Settings as text, grouped by where they are applied."""
 
     brokers: dict[str, str]
     controllers: dict[str, str]
@@ -106,9 +106,11 @@ def sort_settings(
     broker_config: Mapping[str, object] | None = None,
     controller_config: Mapping[str, object] | None = None,
 ) -> SortedSettings:
-    """Gives each setting to those who need it. One that both roles have goes to both if it is in `settings`, and
-    otherwise stays with the role that it was given for, where it has precedence. Brokers get, and refuse, unknown ones,
-    except those of `controller_config`.
+    """Sends each setting to the roles that need it.
+
+    A setting that both roles have goes to both if it is in `settings`. Otherwise it goes only to the role that it was
+    given for, and takes precedence there. Unknown settings go to the brokers, which refuse them, unless they are in
+    `controller_config`.
 
     :raises ValueError: `settings` has one that must differ from node to node, or a value cannot be written
     """

@@ -34,7 +34,7 @@ from .layout import BROKER, CONTROLLER, ClusterLayout, NodeSpec, lay_out, local_
 from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
-from .quorum_formation import load_or_draw_quorum_id, write_whole
+from .quorum_formation import load_or_draw_quorum_id, write_atomically
 from .readiness import await_cluster, await_unfenced
 
 STATE_VERSION: Final = 1
@@ -45,7 +45,7 @@ FIRST_KAFKA_PORT: Final = 9092
 FIRST_HTTP_PORT: Final = 9404
 REGISTRY_PORT: Final = 8081
 START_SECONDS_MAX: Final = 60.0
-STOP_SECONDS_MAX: Final = 45.0  # more than controlled.shutdown.timeout.ms, so that the broker gives up first
+STOP_SECONDS_MAX: Final = 45.0  # more than controlled.shutdown.timeout.ms, so that the broker's own timeout comes first
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,7 +201,7 @@ class StandingCluster:
         cluster._save()
         return cluster
 
-    # --- the whole -----------------------------------------------------------------------------------------------
+    # --- the cluster ---------------------------------------------------------------------------------------------
 
     def start(self, *, timeout_s: float = START_SECONDS_MAX, on_progress: OnProgress | None = None) -> None:
         """Starts all nodes, and waits until the quorum has a leader and all brokers are unfenced. The timeout starts
@@ -316,7 +316,7 @@ class StandingCluster:
                 for name, identity in self.processes.identities.items()
             },
         }
-        write_whole(state_path(self.layout.folder), json.dumps(state, indent=2) + "\n")
+        write_atomically(state_path(self.layout.folder), json.dumps(state, indent=2) + "\n")
 
 
 def load_test_cluster(folder: Path, folder_option: str = "") -> StandingCluster:
@@ -355,7 +355,9 @@ def recorded_processes(state: Any, folder: Path) -> dict[str, ProcessIdentity]:
 
 
 def exists(folder: Path) -> bool:
-    """True if the folder has a cluster. For Windows it has none: only programs in WSL can see its processes."""
+    """True if the folder has a cluster. On Windows this is never so, because only programs in WSL can see its
+    processes.
+    """
     return can_run_servers() and state_path(folder).exists()
 
 

@@ -1,1 +1,3 @@
-"""A broker and a controller in one process: Kafka's combined mode."""
+"""The programs that run as processes: a combined broker and controller, the launcher, `klamm node start` and `klamm
+recover`.
+"""

@@ -45,7 +45,7 @@ def main() -> int:
 
 
 def exit_code_of(error: Exception) -> int | None:
-    """As that of the role that failed."""
+    """Returns the exit code that the failed role has for this error."""
     return controller.exit_code_of(error) or broker.exit_code_of(error)
 
 

@@ -31,8 +31,8 @@ logger = logging.getLogger(__name__)
 SERVING_BROKERS_SECONDS: Final = 5.0
 """How long a controller waits for brokers that are still serving, because they may be about to stop, too."""
 WITHOUT_MAJORITY_SECONDS: Final = 1.0
-"""How long it waits if too few other controllers are running. It cannot help anybody then."""
-_LOOK_SECONDS: Final = 0.02
+"""How long a controller waits if too few others are running. Without a majority it cannot help any broker."""
+_POLL_SECONDS: Final = 0.02
 
 
 class Disks(NamedTuple):
@@ -110,13 +110,13 @@ class CombinedNode:
         self._broker.request_stop()  # a clean stop is possible, because the other controllers are running
 
     def metrics(self) -> Iterator[Family]:
-        """Those of both roles."""
+        """Returns the metrics of both roles."""
         if self._controller is not None:
             yield from self._controller.metrics()
         yield from self._broker.metrics()
 
     def not_ready(self) -> str | None:
-        """What is missing before both roles do their work, or None."""
+        """Returns the reason why one of the roles is not ready, or None."""
         controller = "the controller is starting" if self._controller is None else self._controller.not_ready()
         return controller or self._broker.not_ready()
 
@@ -168,4 +168,4 @@ class CombinedNode:
             if need is not logged:
                 logger.info("controller_stays node=%d needed_by=%s", config.controller.node_id, need.name.lower())
                 logged = need
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)

@@ -43,17 +43,17 @@ class CombinedConfig:
 
     @property
     def node_id(self) -> BrokerId:
-        """Both roles have the same."""
+        """The node id, which both roles share."""
         return self.broker.node_id
 
     @property
     def network(self) -> NodeNetwork:
-        """Both roles have the same."""
+        """The network settings, which both roles share."""
         return self.broker.network
 
     @property
     def monitoring(self) -> MonitoringConfig:
-        """Both roles have the same."""
+        """The monitoring settings, which both roles share."""
         return self.broker.monitoring
 
     @classmethod
@@ -69,7 +69,7 @@ class CombinedConfig:
 
     @classmethod
     def from_properties(cls, properties: Mapping[str, str], errors: ConfigErrors | None = None) -> CombinedConfig:
-        """Reads the lines of a file. `errors` has those that were found on the way to it.
+        """Reads the settings of a file. `errors` holds the mistakes that were found while it was parsed.
 
         :raises KafkaConfigurationError: something in them is not valid; names all of it
         """

@@ -93,8 +93,7 @@ def _recover(
     voters = sorted(each.node_id for each in controllers)
     if not voters or len(set(voters)) < len(voters):
         raise RecoveryError(
-            "name each controller that is to be recovered once with --config. On the machine of a broker alone, use "
-            "--save-report"
+            "name each controller to recover once with --config. On the machine of a broker alone, use --save-report"
         )
     for path in given.report:
         survey.MergeFrom(read_report(path))
@@ -125,7 +124,7 @@ def _recover(
 
 
 def _require_stopped(controllers: Sequence[ControllerConfig]) -> None:
-    """Brokers that an old quorum keeps serving would never look for the recovered one."""
+    """Refuses while brokers run. Brokers that an old quorum keeps serving would never look for the recovered one."""
 
     async def running() -> list[int]:
         places = {address: each.network for each in controllers for address in (*each.voters.values(), *each.bootstrap)}

@@ -34,7 +34,10 @@ class _MemoryMap(ctypes.Structure):
 
 
 def show_arguments(arguments: Sequence[str], environment: Mapping[str, str]) -> bool:
-    """Returns False if the system does not support it. Then the process must not go on: see `brk` below."""
+    """Sets the arguments and the environment that other processes see.
+
+    Returns False if the system does not support this. The process must then exit; see the comment on the heap below.
+    """
     try:
         libc = ctypes.CDLL(None, use_errno=True)
         prctl, sbrk = libc.prctl, libc.sbrk

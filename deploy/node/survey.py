@@ -109,7 +109,7 @@ def _marked_folders(config: BrokerConfig, file_system: FileSystem) -> dict[str, 
 
 
 def _survey_logs(file_system: FileSystem, folders: Iterable[str]) -> list[LogSurvey]:
-    """A log that two directories have counts once, with the highest numbers of both."""
+    """Reads the logs of a broker. A log that two directories have counts once, with the higher numbers."""
     logs: dict[tuple[str, bytes, int], LogSurvey] = {}
     for log in (log for folder in folders for log in survey_logs(file_system, folder)):
         first = logs.setdefault((log.topic, log.topic_id, log.partition), log)
@@ -135,7 +135,7 @@ def controller_folder(config: ControllerConfig, disk: DurableFiles) -> Controlle
 
 
 def encode_report(survey: Survey) -> str:
-    """Returns the text of a report. It has the keys that are derived from the users' passwords."""
+    """Returns the text of a report. It contains the keys that are derived from the users' passwords."""
     return f"{_REPORT_BEGIN}\n{base64.encodebytes(zlib.compress(survey.SerializeToString())).decode()}{_REPORT_END}\n"
 
 

@@ -21,10 +21,10 @@ FORMS: Final = {
     "chart": r"oci://ghcr\.io(/[a-z0-9._-]+)+",
     "security_contact": r"https://\S+|\S+@\S+",
 }
-"""The workflow can log in to GitHub's registry alone, which allows no capital letters."""
+"""The release workflow can only log in to GitHub's registry, which does not allow capital letters."""
 
 _RELEASE: Final = r"\d+\.\d+\.\d+"
-"""pip, Helm and Docker spell only such versions alike."""
+"""These are the only versions that pip, Helm and Docker all spell the same way."""
 _CODE_OR_LINK: Final = re.compile(
     r"^```.*?^```$|`[^`]+`|(?P<opening>!\[[^\]]*\]|\])\((?!\w+:|#)(?P<path>[^)\s]+)\)", re.DOTALL | re.MULTILINE
 )
@@ -68,7 +68,7 @@ def release_notes(changelog: str, version: str) -> str:
 
 
 def reasons_not_to_release(tag: str, addresses: Mapping[str, str], changelog: str) -> list[str]:
-    """What must be mended before this tag can be released."""
+    """Returns the problems that must be fixed before this tag can be released."""
     reasons = []
     for name, form in FORMS.items():
         if not addresses.get(name):

@@ -63,7 +63,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas, and finds no whole copy"
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas, and finds no intact copy"
           description: "Consumers may wait at the damage. Start the brokers with the other replicas, and run klamm status."
 
       - alert: KafkaPartitionsWait
@@ -93,7 +93,7 @@ groups:
         expr: klamm_broker_notices{kind="set_aside"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps records that {{ $value }} replicas had to give up"
+          summary: "{{ $labels.instance }} keeps records that {{ $value }} replicas had to set aside"
           description: "They are kept only up to a limit. klamm status says how to export or drop them."
 
       - alert: KafkaIsrUnstable

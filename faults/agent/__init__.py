@@ -1,1 +1,3 @@
-"""How a server of a test cluster takes faults from the control server: a broker, or the schema registry."""
+"""The part of a broker or schema registry in a test cluster that receives faults from the control server and applies
+them.
+"""

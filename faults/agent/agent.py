@@ -30,13 +30,14 @@ class Agent:
     """One for each broker or schema registry that was started with `--testing`. Lives on its event loop."""
 
     def __init__(self, broker_id: int, control_socket: Path, end_fetches: Callable[[], None]) -> None:
-        """`end_fetches` answers all fetches that wait for records."""
+        """`end_fetches` must answer all fetches that are waiting for records."""
         self._end_fetches = end_fetches
         self.broker_id = broker_id
         self.control_socket = control_socket
         self.on_request_ended: Callable[[SeenRequest], None] = lambda request: None
         self.commands: dict[str, Command] = {}
-        """What the control server can call, by name. The text of an exception goes to the caller."""
+        """The commands that the control server can call, by name. If one raises an exception, the caller gets its text.
+        """
         self.exchanges: dict[str, Exchange[Any]] = {}
         """The requests that have not ended, by id."""
         self.annotate: Callable[[SeenRequest], SeenRequest] = lambda request: request
@@ -57,20 +58,24 @@ class Agent:
         }
 
     async def start(self) -> None:
-        """Call it before the listeners serve: it returns when the cluster's faults are in force here."""
+        """Connects to the control server, and returns when the cluster's faults are active here. Call it before the
+        listeners start.
+        """
         await self._channel.start()
 
     async def stop(self) -> None:
-        """Call it after the listeners have stopped. Requests that a fault keeps waiting are never done."""
+        """Disconnects from the control server. Call it after the listeners have stopped. Requests that a fault is
+        delaying are dropped.
+        """
         await end_tasks(*self._running, *(each.task for each in self.exchanges.values()))
         await self._channel.stop()
 
     def ignores(self, client_id: str) -> bool:
-        """True for the kit's own clients. A listener serves their requests as any other broker does."""
+        """True for the kit's own clients, whose requests are neither recorded nor hit by faults."""
         return client_id.startswith(KIT_CLIENT_PREFIX)
 
     def stream(self) -> Stream:
-        """For requests that begin and are answered in order, such as those of one connection."""
+        """Returns a stream for requests that begin and are answered in order, such as those of one connection."""
         return Stream(self)
 
     def held_requests(self) -> list[SeenRequest]:
@@ -130,7 +135,7 @@ class Agent:
             self.send("done", number, None, str(error) or repr(error))
 
     def _set_faults(self, faults: list[Any]) -> None:
-        """`faults` has the id and the rule of each, and whether it has hits left."""
+        """Replaces the faults. For each, `faults` has its id, its rule, and whether it has hits left."""
         old = self._faults
         new = {number: ActiveFault(number, rule_of(rule)) for number, rule, _ in faults if number not in old}
         self._faults = new | {number: old[number] for number, _, _ in faults if number in old}

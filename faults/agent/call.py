@@ -1,4 +1,6 @@
-"""What the faults need of a listener, so that one piece of code applies them for Kafka's protocol, gRPC and HTTP."""
+"""The interface that each listener gives to faults, so that the same code applies them for Kafka's protocol, gRPC and
+HTTP.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ class Call(Protocol[Response]):
         """False if the response has no place for the error, so that the client would not notice the fault."""
 
     def refuse(self, rule: FaultRule) -> Awaitable[Response]:
-        """Like `start`, but the parts that get the error are not done."""
+        """Like `start`, but the parts of the request that get the error are not carried out."""
 
     def with_error(self, response: Response, rule: FaultRule) -> Response:
         """The response to work that was done, with the error in place of the results."""

@@ -1,4 +1,6 @@
-"""A broker's or registry's connection to the control server. It serves without, and reconnects when that is back."""
+"""The connection from a broker or registry to the control server. The node keeps serving without it, and reconnects
+when the server is back.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +23,13 @@ logger = logging.getLogger(__name__)
 RETRY_SECONDS: Final = 0.1
 FIRST_MESSAGE_SECONDS_MAX: Final = 5.0
 UNSENT_BYTES_MAX: Final = 32 * 1024 * 1024
-"""A server that leaves more unread, such as one that a debugger has stopped, loses the connection."""
+"""The connection is closed if the server leaves more than this unread, for example because a debugger has stopped it.
+"""
 _LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 
 class Channel:
-    """Lives on the broker's event loop."""
+    """The connection to the control server. Use it only on the node's event loop."""
 
     def __init__(
         self, path: Path, broker_id: int, on_message: Callable[[list[Any]], None], on_lost: Callable[[], None]

@@ -1,4 +1,4 @@
-"""The way of one request through a broker of a test cluster: faults before the work, the work, faults after it.
+"""Takes one request through a broker of a test cluster: the faults before the work, the work, and the faults after it.
 
 Requests of one stream begin their work in order, so no batch overtakes one that a fault keeps waiting. They are
 answered in order too. When a fault closes the connection, the responses ahead of it are sent first, and requests behind
@@ -36,7 +36,7 @@ class ActiveFault:
         return self.rule.selector.api in (None, api) and not self.hits_response(api)
 
     def end(self) -> None:
-        """Lets all requests go on that wait because of it."""
+        """Lets all requests continue that this fault is delaying."""
         self.ended.set_result(None)
 
 
@@ -58,7 +58,9 @@ class AgentPort(Protocol):
 
 
 class _Progress(NamedTuple):
-    """What the next request of a stream waits for. A result of False: the connection is being closed."""
+    """The futures that the next request of a stream waits for. A result of False means that the connection is being
+    closed.
+    """
 
     begun: asyncio.Future[bool]
     answered: asyncio.Future[bool]
@@ -82,7 +84,7 @@ class Stream:
 
 
 class Exchange(Generic[Response]):
-    """One request, until it has ended. That may be after its client has left."""
+    """One request until it ends, which may be after its client has disconnected."""
 
     def __init__(self, stream: Stream, request: SeenRequest, call: Call[Response]) -> None:
         loop = asyncio.get_running_loop()
@@ -208,7 +210,11 @@ class Exchange(Generic[Response]):
         return await self._work
 
     def _cancel_work_if_client_left(self, response: asyncio.Future[Response]) -> None:
-        """As any broker does. But a late request must be done, and the offsets of appended batches must be recorded."""
+        """Cancels the work if the client has disconnected, as any broker does.
+
+        There are two exceptions: a `late` request must be carried out, and the offsets of appended batches must be
+        recorded.
+        """
         is_needed = self.request.fault is not None or self.request.api == "Produce"
         if response.cancelled() and self._work is not None and not is_needed:
             self._work.cancel()
@@ -216,7 +222,7 @@ class Exchange(Generic[Response]):
     # --- the actions -----------------------------------------------------------------------------------------
 
     async def _before_work(self, fault: ActiveFault) -> ActiveFault | None:
-        """Returns the fault if its error takes the place of the work."""
+        """Applies the faults that come before the work. Returns the fault whose error replaces the work, if any."""
         action = fault.rule.action
         if action.kind == "error":
             self.request = replace(self.request, error=action.error)  # with acks=0 there is no response that says so

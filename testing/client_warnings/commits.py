@@ -1,4 +1,4 @@
-"""Commits of the wrong offset, and too many commits."""
+"""Finds consumers that commit the wrong offset, or commit too often."""
 
 from __future__ import annotations
 
@@ -14,8 +14,12 @@ _COMMITS: Final = ("OffsetCommit", "TxnOffsetCommit")
 
 
 def commit_beyond_fetched(history: History) -> Iterator[ClientWarning]:
-    """A consumer may commit where a reset or a seek has put it, and an operator may commit anything. So a member must
-    commit an offset that no broker has told it, and that is beyond all fetches of the partition, also later ones."""
+    """Finds members that commit an offset beyond anything that they have fetched.
+
+    A consumer may commit the position of a reset or a seek, and an operator may commit anything. So the warning needs a
+    member's commit of an offset that no broker has told it, and that is beyond all fetches of the partition, even later
+    ones.
+    """
     fetched: dict[tuple[str | None, Place], int] = {}  # by client id; None: by any client
     for fetch in history.parts("Fetch"):
         for key in ((fetch.client, fetch.place), (None, fetch.place)):
@@ -33,8 +37,12 @@ def commit_beyond_fetched(history: History) -> Iterator[ClientWarning]:
 
 
 def commit_of_last_offset(history: History) -> Iterator[ClientWarning]:
-    """A correct consumer may stop one record before the end, and the last offset may be a transaction's marker. So the
-    group must never commit the end of a fetch, and must be short by one repeatedly, or from its first record on."""
+    """Finds groups that commit the offset of the last record instead of the next one.
+
+    A correct consumer may stop one record before the end, and the last offset may be a transaction marker. So the
+    warning needs a group that never commits the end of a fetch, and is one short repeatedly or from its first record
+    on.
+    """
     fetches: dict[Place, list[Part]] = defaultdict(list)
     for fetch in history.parts("Fetch"):
         if fetch.succeeded and fetch.seen.records:
@@ -51,7 +59,7 @@ def commit_of_last_offset(history: History) -> Iterator[ClientWarning]:
 
 
 def _short_commits(commits: Sequence[Part], fetches: Sequence[Part]) -> int | None:
-    """How many signs of the mistake one partition has. None if it has a sign against it."""
+    """Counts the signs of this mistake in one partition. Returns None if there is evidence against it."""
     if any(fetch.seen.ends_with_marker for fetch in fetches):
         return 0
     start, ends = fetches[0].offset, {fetch.end for fetch in fetches}
@@ -74,7 +82,11 @@ def _short_commits(commits: Sequence[Part], fetches: Sequence[Part]) -> int | No
 
 
 def commit_per_record(history: History) -> Iterator[ClientWarning]:
-    """A consumer that gets its records one by one has no choice. So further records must have been waiting."""
+    """Finds consumers that commit after each record.
+
+    A consumer that receives its records one by one has no choice, so the warning needs further records to have been
+    waiting.
+    """
     fetched: dict[tuple[str, Place], int] = {}
     committed: dict[tuple[str | None, Place], int] = {}
     series: dict[tuple[str, str | None], int] = defaultdict(int)

@@ -1,4 +1,4 @@
-"""Where consumers begin to read, and how they end."""
+"""Finds mistakes in where consumers begin to read, and in how they end."""
 
 from __future__ import annotations
 
@@ -17,12 +17,15 @@ _JOINS: Final = ("JoinGroup", "ConsumerGroupHeartbeat")
 _OF_MEMBERS: Final = (*_JOINS, "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetCommit")
 _OUT_OF_RANGE: Final = "OFFSET_OUT_OF_RANGE"
 _RESETS_MAX: Final = 20
-"""Looked at for each client and partition, because each takes a pass over the later requests."""
+"""The most resets that are examined for each client and partition. Each takes a pass over the later requests."""
 
 
 def records_skipped(history: History) -> Iterator[ClientWarning]:
-    """Programs also ask for the end of a log to show a lag, and for a group's offsets without being its consumer. So
-    the client must belong to the group, fetch at the end, and never fetch what it has skipped."""
+    """Finds consumers that start at the end of a log and so skip records.
+
+    Programs also ask for the end of a log to show a lag, and for a group's offsets without being its consumer. So the
+    warning needs a client that belongs to the group, fetches at the end, and never fetches what it has skipped.
+    """
     members = {(each.client, each.group) for each in history.requests if each.api in (*_JOINS, "OffsetCommit")}
     for parts in history.by_client_and_place(*_READING):
         group: str | None = None
@@ -54,8 +57,12 @@ def _reads_only_from(offset: int, parts: Sequence[Part]) -> bool:
 
 
 def reset_after_refused_offset_fetch(history: History) -> Iterator[ClientWarning]:
-    """While a consumer waits to ask again, another client with its id may look up offsets and read. So the consumer
-    must not ask again, or must commit before it does. A reset that loses and repeats nothing does not count."""
+    """Finds consumers that reset their position because an OffsetFetch was refused.
+
+    While a consumer waits to ask again, another client with its id may look up offsets and read. So the warning needs a
+    consumer that does not ask again, or commits before it does. A reset that neither loses nor repeats records does not
+    count.
+    """
     for parts in history.by_client_and_place(*_READING):
         refusals = [at for at, each in enumerate(parts) if each.request.api == "OffsetFetch" and each.error]
         for at in refusals[-_RESETS_MAX:]:
@@ -87,8 +94,12 @@ def _right_offset(history: History, refused: Part, reset: Part) -> int | None:
 
 
 def unused_commits(history: History) -> Iterator[ClientWarning]:
-    """Other consumers with the same id may read from the start, and so may one that was told of no offset. So a new
-    run must commit in the same group while all its fetches go back to the start, more often than brokers told it to."""
+    """Finds consumers that commit, but start from the beginning again after a restart.
+
+    Other consumers with the same id may read from the start, and so may one that was told that there is no offset. So
+    the warning needs a new run that commits in the same group while all its fetches go back to the start, more often
+    than brokers told it to.
+    """
     for parts in history.by_client_and_place(*_READING):
         starts = {0, *(each.offset for each in parts if _is_reset(each, EARLIEST))}
         excuses = sum(_sends_to_start(each, starts) for each in parts)
@@ -127,7 +138,10 @@ def _is_new_run(commit: Part, last: Part, history: History) -> bool:
 
 
 def no_leave_group(history: History) -> Iterator[ClientWarning]:
-    """A static member need not leave, and one that is killed cannot. A member that was replaced is taken for killed."""
+    """Finds members that end without leaving their group.
+
+    A static member need not leave, and a killed one cannot. A member that was replaced is assumed to have been killed.
+    """
     members: dict[tuple[str, str], list[SeenRequest]] = defaultdict(list)
     last_error: dict[str | None, float] = {}
     for request in history.requests:

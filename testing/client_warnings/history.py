@@ -34,7 +34,7 @@ class BrokerFinding(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Circumstances:
-    """What the requests do not show."""
+    """Facts about the test that the requests do not show."""
 
     findings: Sequence[BrokerFinding] = ()
     closed: frozenset[tuple[int, int]] = frozenset()
@@ -67,7 +67,7 @@ class Part(NamedTuple):
 
     @property
     def error(self) -> str | None:
-        """Its own, or that of the whole response."""
+        """The error of this partition, or else that of the entire response."""
         if self.seen.error or not self.request.error:
             return self.seen.error
         return None if any(each.error for each in self.request.partitions) else self.request.error
@@ -79,7 +79,7 @@ class Part(NamedTuple):
 
     @property
     def offset(self) -> int:
-        """-1 if it has none."""
+        """The offset, or -1 if there is none."""
         return -1 if self.seen.offset is None else self.seen.offset
 
     @property
@@ -89,7 +89,7 @@ class Part(NamedTuple):
 
     @property
     def identity(self) -> int | None:
-        """The same for a produced batch and its retries, also if they have further records."""
+        """A value that is equal for a produced batch and its retries, even if they contain further records."""
         return self.seen.record_hashes[0] if self.seen.record_hashes else self.seen.checksum
 
     def warning(self, kind: WarningKind, **facts: Any) -> ClientWarning:
@@ -100,7 +100,7 @@ class Part(NamedTuple):
 
 
 class History:
-    """All lists are in the order in which their requests began."""
+    """The requests of a test, indexed for the rules. All lists are in the order in which the requests began."""
 
     def __init__(self, requests: Sequence[SeenRequest], circumstances: Circumstances) -> None:
         self.requests = requests

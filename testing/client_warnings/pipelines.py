@@ -1,4 +1,4 @@
-"""Programs that read, write and commit: a commit before the written records are safe.
+"""Finds programs that commit their input before the records that they have written are safe.
 
 A broker does not know which input a record was made of. But if a program has committed everything that it had fetched
 when it sent a record, it has also committed the input of that record. What remains to be shown is that the record has
@@ -20,9 +20,9 @@ from .history import History, Part, Place
 
 _TIMESTAMP_STEP: Final = 0.001
 _COMMITS_MAX: Final = 50
-"""Looked at for each batch that is never acknowledged."""
-_DOUBTS_MAX: Final = 50
-"""Of one program. Each takes a pass over its requests."""
+"""The most commits that are examined for each batch that is never acknowledged."""
+_SUSPECTS_MAX: Final = 50
+"""The most suspicious batches that are examined for one program. Each takes a pass over its requests."""
 
 
 class _Commit(NamedTuple):
@@ -30,12 +30,12 @@ class _Commit(NamedTuple):
 
     request: SeenRequest
     first_fetched: float  # when the earliest of those fetches was answered
-    unfinished: dict[str, float]  # for each topic, the same of the earliest fetch that is still not committed
+    unfinished: dict[str, float]  # for each topic, when the earliest fetch that is still uncommitted was answered
     records: int  # how many the program has committed by now
 
 
 def commit_before_delivery(history: History) -> Iterator[ClientWarning]:
-    """Also finds `commit_after_refused_produce`."""
+    """Finds commits that come before the delivery of their output, and also `commit_after_refused_produce`."""
     programs: dict[Hashable, _Program] = defaultdict(_Program)
     for part in history.parts("Fetch", "Produce"):
         programs[_program_of(part.request)].add(part)
@@ -48,7 +48,7 @@ def commit_before_delivery(history: History) -> Iterator[ClientWarning]:
 
 
 def _program_of(request: SeenRequest) -> Hashable:
-    """Some libraries give a program's producer another default id than its consumer."""
+    """Returns the program of a client id. Some libraries give producers and consumers different default ids."""
     return recognize(request.library, request.client) if is_default_client_id(request.client) else request.client
 
 
@@ -83,7 +83,7 @@ class _Program:
         inputs = {(each.group, seen.topic) for each in self.commits for seen in each.partitions}
         doubts = 0
         for batch in self.batches:
-            # Of the commits while it waited in the producer, only the last can have left no input.
+            # Of the commits made while the batch waited in the producer, only the last can have covered all input.
             after = bisect_right(times, batch.began)
             first = max(after - 1, bisect_left(times, _queued(batch)))
             last = min(after + _COMMITS_MAX, bisect_left(times, self._acknowledged_at(batch)))
@@ -91,7 +91,7 @@ class _Program:
             if commit is None or (commit.request.group, batch.seen.topic) in inputs:
                 continue
             doubts += 1
-            if doubts > _DOUBTS_MAX:
+            if doubts > _SUSPECTS_MAX:
                 return
             if not self._is_done_again(batch, commit) and self.is_output(batch, commit):
                 yield self._warning(batch, commit.request)
@@ -158,7 +158,9 @@ class _Program:
 
 
 def _covers(commit: _Commit, batch: Part) -> bool:
-    """True if the commit finishes input from before the batch, and leaves none. Reading the output is no input."""
+    """True if the commit covers all input that was read before the batch. Reading the output topic does not count as
+    input.
+    """
     sent = batch.began
     if sent > commit.request.began:
         sent = _queued(batch) + _TIMESTAMP_STEP  # timestamps are rounded down

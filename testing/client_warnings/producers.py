@@ -1,4 +1,4 @@
-"""Mistakes that show in produce requests alone."""
+"""Finds the mistakes that show in produce requests alone."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SINGLE_USE_PRODUCERS_MIN: Final = 10
 _KEYS_MIN: Final = 3
 """With fewer keys, chosen partitions may agree with a hash function by chance."""
 _WRITERS_MAX: Final = 30
-"""Of one topic. Each is compared with all others."""
+"""The most producers that are examined for one topic. Each is compared with all others."""
 _CRC_MASK: Final = 0xFFFFFFFF
 _RECORD_ERRORS: Final = frozenset(error.name for error in RECORD_ERRORS)
 
@@ -24,8 +24,11 @@ _Keys = dict[int, Part]
 
 
 def refused_records(history: History) -> Iterator[ClientWarning]:
-    """Not if the test has injected the error, the library divides the batch, or the client shows that it has noticed.
-    A transaction cannot be committed without notice, or else `incomplete_transaction` tells."""
+    """Finds records that a broker has refused without the program noticing.
+
+    There is no warning if the test has injected the error, the library splits the batch, or the client shows that it
+    has noticed. Transactions are left to `incomplete_transaction`.
+    """
     for batch in history.parts("Produce"):
         request = batch.request
         if batch.error not in _RECORD_ERRORS or request.transactional_id or "error(" in (request.fault or ""):
@@ -37,7 +40,9 @@ def refused_records(history: History) -> Iterator[ClientWarning]:
 
 
 def weak_acks(history: History) -> Iterator[ClientWarning]:
-    """Whatever the number of replicas is: the program keeps its setting in production."""
+    """Finds producers without acks=all. The number of replicas does not matter, because the program keeps its setting
+    in production.
+    """
     warned: set[str] = set()
     for batch in history.parts("Produce"):
         if batch.request.acks in (0, 1) and batch.client not in warned:
@@ -46,7 +51,11 @@ def weak_acks(history: History) -> Iterator[ClientWarning]:
 
 
 def duplicate_records(history: History) -> Iterator[ClientWarning]:
-    """A program may send equal records on purpose. So the first must have failed in the client's eyes."""
+    """Finds records that a retry has written twice.
+
+    A program may send equal records on purpose, so the warning needs a first attempt that looked like a failure to the
+    client.
+    """
     for batches in history.by_client_and_place("Produce"):
         unconfirmed: dict[int, tuple[Part, int]] = {}
         for batch in batches:
@@ -69,7 +78,11 @@ def _may_repeat(batch: Part, failed: Part) -> bool:
 
 
 def producer_per_record(history: History) -> Iterator[ClientWarning]:
-    """A producer is known by its id, or else by its connection. One that a fault has made reconnect does not count."""
+    """Finds programs that create a new producer for each record.
+
+    A producer is identified by its id, or else by its connection. One that reconnects because of a fault does not
+    count.
+    """
     broken = {(each.broker, each.connection) for each in history.requests if each.fault}
     clients: dict[str, dict[Hashable, list[Part]]] = defaultdict(lambda: defaultdict(list))
     for batch in history.parts("Produce"):
@@ -88,8 +101,12 @@ def producer_per_record(history: History) -> Iterator[ClientWarning]:
 
 
 def key_in_two_partitions(history: History) -> Iterator[ClientWarning]:
-    """A program may choose partitions itself, and a topic may get more. So it takes two producers that each keep their
-    keys in one place, and that differ in their library or in their use of CRC-32, which is librdkafka's default."""
+    """Finds producers that send the same key to different partitions.
+
+    A program may choose partitions itself, and a topic may get more partitions. So the warning needs two producers that
+    each keep a key in one partition, and that differ in their library or in their use of CRC-32, which is librdkafka's
+    default.
+    """
     topics: dict[tuple[str, int], dict[Hashable, _Keys | None]] = defaultdict(dict)
     for batch in history.parts("Produce"):
         if batch.seen.offset is None or not batch.seen.partition_count or not batch.seen.key_hashes:

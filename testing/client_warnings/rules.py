@@ -1,4 +1,4 @@
-"""All rules together: from the requests of a test to its warnings."""
+"""Runs all rules on the requests of a test, and returns its warnings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _AS_BROKERS_SAY: Final = (
     WarningKind.SINGLE_REPLICA,
     WarningKind.OLD_CLIENT,
 )
-"""For these kinds, the requests add nothing to what every broker finds."""
+"""For these kinds of warning, the requests add nothing to what every broker finds by itself."""
 
 
 def _found_by_brokers(history: History) -> Iterator[ClientWarning]:
@@ -27,7 +27,7 @@ def _found_by_brokers(history: History) -> Iterator[ClientWarning]:
 
 
 def _is_in_use(history: History, client: str, facts: dict[str, object]) -> bool:
-    """A similar name is no typing error if its records are read, or if the client reads or writes both topics."""
+    """True if a similar name is not a typing error: its records are read, or the client uses both topics."""
     used: set[tuple[str, object]] = set()
     for part in history.parts("Fetch", "Produce"):
         if part.seen.topic == facts["topic"] and part.request.api == "Fetch" and part.end > 0:

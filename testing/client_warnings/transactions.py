@@ -1,4 +1,4 @@
-"""Mistakes of transactional producers."""
+"""Finds the mistakes of transactional producers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ def _by_id(history: History) -> list[list[SeenRequest]]:
 
 
 def incomplete_transaction(history: History) -> Iterator[ClientWarning]:
-    """A refused batch does not count if it is sent again, whole or in parts, or if a dead letter may replace it."""
+    """Finds transactions that are committed although one of their batches was refused.
+
+    A refused batch does not count if it is sent again, in one piece or in parts, or if a dead letter may replace it.
+    """
     for requests in _by_id(history):
         writes: list[Part] = []
         for request in requests:
@@ -41,7 +44,7 @@ def incomplete_transaction(history: History) -> Iterator[ClientWarning]:
 
 
 def _missing(writes: Sequence[Part]) -> Part | None:
-    """The first refusal that nothing has made up for."""
+    """Returns the first refused batch that was never replaced."""
     stored = [each for each in writes if each.succeeded or each.seen.offset is not None]
     records = {record for each in stored for record in (*each.seen.record_hashes, each.seen.checksum)}
     places = {each.place for each in stored}
@@ -55,7 +58,11 @@ def _missing(writes: Sequence[Part]) -> Part | None:
 
 
 def open_transaction(history: History) -> Iterator[ClientWarning]:
-    """A running producer may be in the middle of its work. So it must have disconnected, or never have ended any."""
+    """Finds transactions that are left open.
+
+    A running producer may be in the middle of its work, so the warning needs one that has disconnected or has never
+    ended a transaction.
+    """
     for requests in _by_id(history):
         begin = max((at + 1 for at, each in enumerate(requests) if each.api in _BOUNDARIES), default=0)
         since = requests[begin:]

@@ -21,7 +21,7 @@ _SLOW_SECONDS: Final = 10.0
 
 
 class CommandRunner:
-    """A `Runner`. The `details` of a failed run are titles and texts for its report."""
+    """A `Runner` for a command. The `details` of a failed run are the titles and texts for its report."""
 
     def __init__(self, kit: Kit, command: Sequence[str], programs: Sequence[str], timeout_s: float) -> None:
         """`programs` are lines for a shell. They run beside the command, and are restarted after a crash."""
@@ -41,7 +41,7 @@ class CommandRunner:
     def _run(self, kit_run: KitRun, folder: str) -> Run:
         kit = self._kit
         variables = {FOLDER_VARIABLE: folder, "PATH": os.environ.get("PATH", os.defpath)}
-        # Not one of the kit's programs: no fault may kill it, and its failure is no crash.
+        # This is not one of the kit's programs: no fault may kill it, and its failure is not a crash.
         test = Program(
             self._command,
             env={**kit._programs.environment(), **variables},
@@ -75,7 +75,7 @@ class CommandRunner:
         if code == 0:
             self._slowest_pass_s = max(self._slowest_pass_s, seconds)
             return None
-        # A failure that comes this late is a time-out of the test's own, which need not be waited for again.
+        # A failure that comes this late is the test's own timeout, which later runs need not wait for.
         is_slow = seconds > _SLOW_SECONDS + 2 * self._slowest_pass_s
         return Failure("timeout" if is_slow else "unknown", f"`{test.name}` has failed with exit code {code}")
 

@@ -14,11 +14,12 @@ from ..program import ProgramError
 from .trial import Cause, Run, Trial, family_of
 
 _THREAD_GRACE_SECONDS: Final = {"refusal": 0.0, "bad_record": 10.0}
-"""How long waits go on after a thread has died. After a refusal, the run is excused whatever comes of it."""
+"""How long waits continue after a thread has died. After a refused write, the run is excused regardless of its result.
+"""
 
 
 class KitRun:
-    """Call `begin` before the test, and `finish` before anything is cleaned up."""
+    """One run of a test. Call `begin` before the test, and `finish` before anything is cleaned up."""
 
     def __init__(self, trial: Trial, patience_s: float | None) -> None:
         self._trial = trial

@@ -1,4 +1,4 @@
-"""What a user can say about an exploration: its budget, and the faults that it may use. Pure."""
+"""The options of an exploration: its budget, and the faults that it may use. Pure."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ DEFAULT_FAMILIES: Final = (
     "bad_record",
 )
 FAMILIES: Final = (*DEFAULT_FAMILIES, "duplicate_record", "aborted_record")
-"""Whether a program must cope with the last two depends on who writes its input."""
+"""The families of faults. Whether a program must cope with the last two depends on who writes its input."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """Made by `read_options`."""
+    """The validated options. `read_options` creates them."""
 
     seconds: float = SECONDS_DEFAULT
     runs: float = math.inf

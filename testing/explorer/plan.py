@@ -1,4 +1,4 @@
-"""Which faults to try, and in which order.
+"""Plans which faults to try, and in which order.
 
 Only faults that a correct program must survive are here. A group's errors are never made up: a client that is told of a
 rebalance that does not happen waits for it. So members are really evicted, and groups really rebalance.
@@ -76,7 +76,7 @@ _RANKS: Final[dict[str, dict[Action, float]]] = {
     "ListOffsets": {_NOT_LEADER: 11},
     "Heartbeat": {_EVICT: 7, _REBALANCE: 8},
     "ConsumerGroupHeartbeat": {_EVICT: 7, _REBALANCE: 8},
-    # A lost response would leave a member that nobody is, and the group would wait for its session to end.
+    # A lost response would leave a member without a client, and the group would wait for its session to end.
     "JoinGroup": {_NOT_COORDINATOR: 14},
     "SyncGroup": {_LOSE_REQUEST: 14},
     "FindCoordinator": {Action(kind="error", error="COORDINATOR_NOT_AVAILABLE"): 14},
@@ -170,7 +170,7 @@ def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
         for place, nth in enumerate(target.occurrences()):
             is_unwritten = target.api == "Produce" and action == _KILL
             chosen = replace(action, seconds=_seconds_to_commit(target, nth, baseline)) if is_unwritten else action
-            # In a topic of states, a later write makes up for a lost one. Only the loss of the last one shows.
+            # In a topic that holds state, a later write replaces a lost one, so only the loss of the last write shows.
             is_last_refusal = action.error == REFUSAL and nth == len(target.requests)
             later = min(place, 0.25) if is_last_refusal else place
             yield rank + later * _RANK_PER_OCCURRENCE, (FaultRule(replace(target.selector, nth=nth), chosen),)
@@ -198,7 +198,9 @@ def _bad_records(baselines: Sequence[Run], options: Options) -> Iterator[tuple[f
 
 
 def _restart_pairs(targets: Sequence[Target]) -> Iterator[tuple[float, Trial]]:
-    """A refused OffsetFetch matters only when there is a committed offset to find: after a kill or an eviction."""
+    """Returns pairs of faults. A refused OffsetFetch matters only if there is a committed offset to find, so it follows
+    a kill or an eviction.
+    """
     for fetch in (target for target in targets if target.api == "OffsetFetch"):
         refused = FaultRule(replace(fetch.selector, nth=len(fetch.requests) + 1), _LOADING)
         for commit in targets:
@@ -209,7 +211,9 @@ def _restart_pairs(targets: Sequence[Target]) -> Iterator[tuple[float, Trial]]:
 
 
 def _mixtures(ranked: Sequence[tuple[float, Trial]], options: Options) -> Iterator[Trial]:
-    """Two or three faults for each seed, the promising ones more often. Faults that excuse failures stay alone."""
+    """Returns two or three faults for each seed, preferring the promising ones. Faults that excuse a failure are never
+    mixed with others.
+    """
     pool = [
         (trial[0], 1 / (2 + rank))
         for rank, trial in ranked

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 MARK: Final = "klamm_explore"
 _SUMMARY: Final = "klamm_exploration"
-"""Of a report, because reports are what xdist's workers send."""
+"""The attribute of a report that holds the summary. Reports are what the workers of pytest-xdist send back."""
 _TIMEOUT: Final = pytest.StashKey[Any]()
 
 

@@ -50,7 +50,9 @@ def explore_item(
 
 
 class _ItemRunner:
-    """A `Runner`, and for its time a plugin that sees the fixtures and errors of the test."""
+    """A `Runner` for one pytest item. While it runs, it is also a plugin, so that it sees the test's fixtures and
+    errors.
+    """
 
     def __init__(self, item: pytest.Item, timeout: Any) -> None:
         self._item, self._timeout = item, timeout

@@ -1,4 +1,4 @@
-"""What an exploration tells its user."""
+"""Formats the results of an exploration for its user."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
     assert finding.run.failure is not None
     lines = [headline(finding.run)]
     if not finding.cause and finding.failures == finding.attempts == 1:
-        return [*lines, "The test fails without any fault from the explorer. Mend that first."]
+        return [*lines, "The test fails without any fault from the explorer. Fix that first."]
     if not finding.cause:
         return [
             *lines,

@@ -1,4 +1,5 @@
-"""The search: two runs without faults, then the plan's trials until one fails, then the smallest cause of that.
+"""The explorer's search. It runs the test twice without faults, then tries the plan's trials until one fails, and then
+looks for the smallest cause of that failure.
 
 It starts nothing and reads no clock: a `Runner` runs the test and says how long that took.
 """
@@ -50,7 +51,7 @@ class Exploration:
     """The last run without faults."""
     finding: Finding | None = None
     left_out: tuple[Trial, ...] = ()
-    """Trials for which the budget did not last."""
+    """The trials that did not fit into the budget."""
     notes: tuple[str, ...] = ()
 
     @property
@@ -118,7 +119,9 @@ class _Search:
         return finding
 
     def _patience(self, finding: Finding) -> float | None:
-        """The test's whole time-out has been waited out once. From then on, much longer than a good run is enough."""
+        """Returns a shorter timeout for later runs. Once the test's full timeout has expired, it is enough to wait much
+        longer than a good run takes.
+        """
         if not _is_timeout(finding.run):
             return None
         longest = max(run.seconds for _, run in self._result.runs if not run.failure)
@@ -134,7 +137,7 @@ def _is_timeout(run: Run) -> bool:
 
 
 def _smaller(trial: Trial) -> Iterator[Trial]:
-    """First with a fault less, then with a fault at the first request of its kind."""
+    """Yields simpler trials: first with one fault removed, then with a fault moved to the first request of its kind."""
     if len(trial) > 1:
         yield from (trial[:index] + trial[index + 1 :] for index in range(len(trial)))
     for index, cause in enumerate(trial):

@@ -16,7 +16,9 @@ from ...faults.seen_request import SeenRequest
 _BY_TOPIC: Final = frozenset({"Produce", "Fetch", "ListOffsets"})
 _NAMES: Final = ("topic", "group", "transactional_id", "client")
 _TIMED: Final = frozenset({"Fetch", "Heartbeat", "ConsumerGroupHeartbeat", "Metadata", "FindCoordinator", "ShareFetch"})
-"""How many of these a client sends depends on timing, so their middle and their last cannot be found again."""
+"""The number of these requests depends on timing, so the middle one and the last one cannot be found again in another
+run.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +27,7 @@ class Target:
 
     selector: Selector
     requests: tuple[SeenRequest, ...]
-    """Those of the run that had the fewest."""
+    """The requests of this kind, from the run that had the fewest."""
 
     @property
     def api(self) -> str:
@@ -33,7 +35,9 @@ class Target:
         return self.requests[0].api
 
     def occurrences(self) -> list[int]:
-        """Values of `nth`, the most promising first: in the middle there is both work behind and work ahead."""
+        """Returns values for `nth`, the most promising first. A request in the middle has work both before and after
+        it.
+        """
         count = len(self.requests)
         if self.api in _TIMED:
             return [min(count, 2)]
@@ -74,7 +78,7 @@ def _selectors(request: SeenRequest) -> Iterator[Selector]:
 
 
 def _shortest(selector: Selector, run: Sequence[SeenRequest]) -> Selector:
-    """Leaves out the ids that tell no requests apart."""
+    """Leaves out the ids that are not needed to tell requests apart."""
     count = len(_matching(selector, run))
     for name in ("client", "transactional_id"):
         if len(_matching(shorter := _without(selector, name), run)) == count:

@@ -65,9 +65,9 @@ def family_of(cause: Cause) -> str:
 def excuse_for(run: Run) -> str | None:
     """Returns why a correct program may fail the test in this way, or None if it may not.
 
-    Two faults change what a test can expect. A program may store a bad record or pass it on, and the test does not
-    expect that; it must only not get stuck or lose others. And it may give up when a write is refused for good; it must
-    only not go on as if nothing had happened.
+    Two faults change what a test can expect. After a bad record, a program may store it or pass it on, as long as it
+    does not get stuck or lose other records. After a write is refused permanently, a program may stop, as long as it
+    does not continue as if nothing had happened.
     """
     if run.failure is None:
         return None

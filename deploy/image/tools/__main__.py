@@ -50,7 +50,7 @@ def run(name: str, arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    logging.disable()  # each tool says itself what went wrong
+    logging.disable()  # each tool prints its own errors
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # it may be a container's process 1
     signal.signal(signal.SIGINT, signal.default_int_handler)
     sys.exit(run(sys.argv[1], sys.argv[2:]))

@@ -68,7 +68,7 @@ def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: Pa
     new = _named(given, chosen, pattern_type)
     if not new:
         raise AclOptionError("no principal was given; use --allow-principal or --deny-principal")
-    # Scripts have such lines, and go on in Kafka. An allowance that never applies weakens nothing.
+    # Existing scripts have such lines, and Kafka accepts them. A permission that never applies weakens nothing.
     idle = [entry for entry in new if entry.permission is Permission.ALLOW and entry.mistake()]
     for mistake in dict.fromkeys(entry.mistake() for entry in idle):
         print(f"This allows nothing: {mistake}", file=sys.stderr)
@@ -123,7 +123,7 @@ def _creation(entry: AccessControlEntry) -> AclCreation:
 
 
 def _fields(wanted: AccessControlFilter) -> dict[str, Any]:
-    """Those of a filter in both requests that have one."""
+    """Returns the fields of a filter, which are the same in DescribeAcls and DeleteAcls."""
     return {
         "resource_type_filter": i8(wanted.resource_type),
         "resource_name_filter": wanted.name,

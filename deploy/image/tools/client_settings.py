@@ -1,4 +1,4 @@
-"""Where a tool connects to and who it is: its options, and the properties of Kafka's Java client."""
+"""The addresses and the login of a tool, read from its options and from the properties of Kafka's Java client."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def pairs(texts: Iterable[str]) -> dict[str, str]:
 
 
 def _own_node() -> str | None:
-    """In the container of a broker, a command for its ZooKeeper goes to that broker."""
+    """Returns the address of this container's broker, which gets the commands that a script sends to ZooKeeper."""
     from .. import run_folder  # these take long, and few scripts need them
     from ..environment import open_listener
 
@@ -61,14 +61,17 @@ def _own_node() -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
-    """The brokers to begin with, and the properties by their names in Java."""
+    """The bootstrap servers, and the client properties under their names in Java."""
 
     servers: tuple[BrokerAddress, ...]
     properties: Mapping[str, str] = field(repr=False)
 
     @classmethod
     def of(cls, given: argparse.Namespace, more: Mapping[str, str] | None = None) -> ClientSettings:
-        """`more` replaces what the file says. :raises KafkaConfigurationError, OSError: the options cannot be used"""
+        """Reads the settings from a tool's options. `more` overrides the properties file.
+
+        :raises KafkaConfigurationError, OSError: the options cannot be used
+        """
         properties = parse_properties(given.command_config.read_text("utf-8")) if given.command_config else {}
         properties |= more or {}
         servers = given.bootstrap_server or properties.get("bootstrap.servers")
@@ -86,7 +89,10 @@ class ClientSettings:
         return cls(parse_bootstrap_servers(re.sub("^:", "localhost:", each) for each in addresses), properties or {})
 
     def number(self, name: str, default: int) -> int:
-        """A property that is a whole number. :raises KafkaConfigurationError: it is none"""
+        """Returns a property as an integer.
+
+        :raises KafkaConfigurationError: it is none
+        """
         text = self.properties.get(name, str(default))
         if not text.isdecimal():
             raise KafkaConfigurationError(f"{name}={text}: must be a whole number")
@@ -136,7 +142,7 @@ class ClientSettings:
         return Login(mechanism, options["username"], options["password"])
 
     def for_aiokafka(self) -> dict[str, Any]:
-        """The arguments that its producer and its consumer share."""
+        """Returns the arguments that aiokafka's producer and consumer share."""
         found: dict[str, Any] = {
             "bootstrap_servers": [str(server) for server in self.servers],
             "security_protocol": self.protocol,

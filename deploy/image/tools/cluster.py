@@ -1,4 +1,4 @@
-"""The tools with which health checks ask whether a cluster answers."""
+"""The tools that health checks call to see whether a cluster answers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kio.static.primitive import i32
 from .client_settings import ClientSettings, add_connection_options
 from .connection import Connection, check, connect
 
-_API_VERSIONS_WAIT_MS: Final = 5000  # as in Kafka, where this tool gives up much sooner than the others
+_API_VERSIONS_WAIT_MS: Final = 5000  # as in Kafka, where this tool has a much shorter timeout than the others
 
 
 def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
@@ -41,7 +41,7 @@ def api_versions(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> N
             try:
                 with connection.to_broker(broker.node_id) as own:
                     print("(", ",\n".join(_api_lines(own)), ")", sep="\n")
-            except OSError as error:  # no failure, as in Kafka: the address may be one for clients outside
+            except OSError as error:  # as in Kafka, this is not a failure: the address may be meant for clients outside
                 print(f"ERROR: {error}")
 
 

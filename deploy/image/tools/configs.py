@@ -122,8 +122,8 @@ def _all_names(connection: Connection, kind: str) -> list[str]:
 
 
 @contextmanager
-def _who_knows(connection: Connection, kind: str, name: str) -> Iterator[Connection]:
-    """Each broker knows only its own settings."""
+def _connection_for(connection: Connection, kind: str, name: str) -> Iterator[Connection]:
+    """Yields a connection to a broker that knows this resource. Each broker knows only its own settings."""
     if kind.startswith("broker") and name.isdecimal():
         with connection.to_broker(int(name)) as own:
             yield own
@@ -138,14 +138,14 @@ def _alter(connection: Connection, kind: str, name: str, changes: Mapping[str, s
     )
     resource = change.AlterConfigsResource(resource_type=i8(_RESOURCES[kind]), resource_name=name, configs=configs)
     request = change.IncrementalAlterConfigsRequest(resources=(resource,), validate_only=False)
-    with _who_knows(connection, kind, name) as asked:
+    with _connection_for(connection, kind, name) as asked:
         check(asked.call(request, IncrementalAlterConfigsResponse).responses[0], name)
     what = f"config for {kind} {name}" if name else f"default config for {kind}s in the cluster"
     print(f"Completed updating {what}.")
 
 
 def _describe(connection: Connection, kind: str, name: str, *, everything: bool) -> None:
-    with _who_knows(connection, kind, name) as asked:
+    with _connection_for(connection, kind, name) as asked:
         (result,) = _read(asked, kind, [name])
     which = "All" if everything else "Dynamic"
     print(f"{which} configs for {kind} {name} are:" if name else f"Default configs for {kind}s in the cluster are:")

@@ -1,4 +1,4 @@
-"""A connection of a tool to a listener for Kafka clients, with TLS and login. Any broker passes commands on."""
+"""A tool's connection to a listener for Kafka clients, with TLS and login. Any broker forwards admin commands."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def check(result: Any, about: str = "") -> None:
 
 
 class Connection:
-    """One that is ready for requests. `cluster` is what the broker has said about the cluster, without topics."""
+    """A connection that is ready for requests. `cluster` holds the broker's metadata, without topics."""
 
     def __init__(self, settings: ClientSettings, address: BrokerAddress, timeout_s: float = _RESPONSE_S) -> None:
         """:raises OSError: no broker is there
@@ -106,7 +106,7 @@ class Connection:
 
 @contextmanager
 def connect(settings: ClientSettings, *, brokers: int = 1, wait_ms: int | None = None) -> Iterator[Connection]:
-    """Waits until one of the servers answers, and knows so many brokers.
+    """Waits until one of the servers answers and knows at least `brokers` brokers.
 
     :raises NodeNotReadyError: that takes longer than `wait_ms`, by default `default.api.timeout.ms`
     :raises KafkaError, OSError: the login fails, or the broker's certificate is not trusted
@@ -122,7 +122,9 @@ def connect(settings: ClientSettings, *, brokers: int = 1, wait_ms: int | None =
 
 
 def _first_ready(settings: ClientSettings, brokers: int, deadline: float) -> Connection | list[str]:
-    """A connection, or what is wrong at each server. One that is silent leaves time for the others."""
+    """Returns a connection, or the problem at each server. The time is divided, so that a silent server does not use it
+    all.
+    """
     problems = []
     for address in settings.servers:
         timeout_s = max(_ATTEMPT_S_MIN, (deadline - time.monotonic()) / len(settings.servers))

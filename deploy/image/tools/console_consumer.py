@@ -1,4 +1,4 @@
-"""`kafka-console-consumer`. Without --group it joins none, and commits nothing."""
+"""`kafka-console-consumer`. Without --group, it joins no group and commits nothing."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     parser.add_argument("--offset", type=_offset, help="with --partition: earliest, latest or a number")
     parser.add_argument("--group")
     parser.add_argument("--max-messages", type=int, default=-1)
-    parser.add_argument("--timeout-ms", type=int, help="end if no record comes for so long")
+    parser.add_argument("--timeout-ms", type=int, help="exit if no record arrives for this long")
     parser.add_argument("--isolation-level", choices=["read_committed", "read_uncommitted"])
     parser.add_argument("--command-property", "--consumer-property", action="append", default=[], metavar="KEY=VALUE")
     parser.add_argument("--formatter-property", "--property", action="append", default=[], metavar="print.key=true")

@@ -1,4 +1,4 @@
-"""`kafka-console-producer`. Unlike Kafka's, it ends with 1 if a record was not written."""
+"""`kafka-console-producer`. Unlike Kafka's tool, it exits with 1 if a record was not written."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
         except aiokafka.errors.KafkaError as error:
             raise KafkaError(f"{given.topic}: {error}") from None
         finally:
-            with suppress(TimeoutError):  # it waits for the records that have been given up
+            with suppress(TimeoutError):  # stopping also waits for the records that have timed out
                 runner.run(asyncio.wait_for(producer.stop(), _STOP_S))
 
 
@@ -95,7 +95,7 @@ async def _producer(settings: ClientSettings, given: argparse.Namespace) -> aiok
 
 
 def _arriving_lines() -> Iterator[list[bytes]]:
-    """The whole lines that have come so far, again and again."""
+    """Yields the complete lines that have arrived since the last time."""
     rest = b""
     while part := os.read(sys.stdin.fileno(), _READ_BYTES):
         *lines, rest = (rest + part).split(b"\n")

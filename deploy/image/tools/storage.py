@@ -1,4 +1,4 @@
-"""`kafka-storage`, and what else scripts prepare before they start a broker (`../run_folder.py`)."""
+"""`kafka-storage`, and the other preparations that scripts make before they start a broker (`../run_folder.py`)."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 
 
 def create_first_topics(topics: Sequence[FirstTopic], server: str | None) -> None:
-    """For a node: creates those that are missing at its listener `server`, and logs what fails.
+    """Creates the missing topics through the node's own listener `server`, and logs any failure.
 
     It waits for the brokers that they need.
     """
@@ -107,17 +107,17 @@ def _list(connection: Connection, given: argparse.Namespace) -> None:
 
 def _describe(connection: Connection, given: argparse.Namespace) -> None:
     topics = _chosen(connection, given)
-    is_whole = not (given.under_replicated_partitions or given.unavailable_partitions)
-    settings = changed_settings(connection, [str(topic.name) for topic in topics]) if is_whole else {}
+    shows_all = not (given.under_replicated_partitions or given.unavailable_partitions)
+    settings = changed_settings(connection, [str(topic.name) for topic in topics]) if shows_all else {}
     for topic in topics:
-        if is_whole:
+        if shows_all:
             topic_id = base64.urlsafe_b64encode(topic.topic_id.bytes if topic.topic_id else b"").decode().rstrip("=")
             print(
                 f"Topic: {topic.name}\tTopicId: {topic_id}\tPartitionCount: {len(topic.partitions)}\t"
                 f"ReplicationFactor: {len(topic.partitions[0].replica_nodes)}\tConfigs: {settings[str(topic.name)]}"
             )
         for partition in sorted(topic.partitions, key=lambda each: each.partition_index):
-            if is_whole or _is_wanted(partition, given):
+            if shows_all or _is_wanted(partition, given):
                 replicas, isr = (",".join(map(str, ids)) for ids in (partition.replica_nodes, partition.isr_nodes))
                 print(
                     f"\tTopic: {topic.name}\tPartition: {partition.partition_index}\t"
@@ -145,7 +145,7 @@ def _alter(connection: Connection, given: argparse.Namespace) -> None:
 
 
 def _delete(connection: Connection, given: argparse.Namespace) -> None:
-    # A pattern such as .* is not meant to take the offsets of all groups with it.
+    # A pattern such as .* must not delete internal topics, which hold the offsets of all groups.
     found = _chosen(connection, given)
     names = tuple(TopicName(topic.name) for topic in found if not topic.is_internal or topic.name in given.topic)
     request = DeleteTopicsRequest(topic_names=names, timeout=_TIMEOUT)

@@ -1,4 +1,4 @@
-"""`cub`, and `ub` as it is called in Confluent's newer images, and Bitnami's `wait-for-port`."""
+"""The tools that wait for a service: Confluent's `cub` (`ub` in newer images) and Bitnami's `wait-for-port`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .client_settings import ClientSettings
 from .connection import connect
 
 _PAGES: Final = {"sr-ready": "/config", "kr-ready": "/topics", "connect-ready": "/connectors"}
-"""What a schema registry, a REST proxy and Kafka Connect answer once they are ready."""
+"""The page that a schema registry, a REST proxy or Kafka Connect serves once it is ready."""
 _PAUSE_S: Final = 0.5
 _RESPONSE_S: Final = 5
 

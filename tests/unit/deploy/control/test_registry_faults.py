@@ -50,6 +50,6 @@ def test_the_page_lists_all_names_and_none_is_kafkas() -> None:
         (Selector(api="Produce", subject="s"), Action(kind="hold"), "name no subject"),
     ],
 )
-def test_a_fault_that_cannot_be_meant_is_refused(selector: Selector, action: Action, advice: str) -> None:
+def test_a_fault_that_must_be_a_mistake_is_refused(selector: Selector, action: Action, advice: str) -> None:
     with pytest.raises(ValueError, match=advice):
         check_rule(FaultRule(selector, action))

@@ -1,4 +1,4 @@
-"""Each node of the compose files accepts its settings, and they form one cluster that no stranger can join."""
+"""Each node of the compose files accepts its settings, and they form one cluster that no other node can join."""
 
 from __future__ import annotations
 

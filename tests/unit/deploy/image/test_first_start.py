@@ -24,7 +24,7 @@ def is_formatted(folder: Path, voters: str, first_start: FirstStart, log_dir: Pa
     return (folder / MARKER).exists()
 
 
-def test_a_single_controller_needs_no_word(tmp_path: Path) -> None:
+def test_a_single_controller_needs_no_confirmation(tmp_path: Path) -> None:
     assert is_formatted(tmp_path / "metadata", ONE, FirstStart(), tmp_path)
 
 

@@ -93,7 +93,7 @@ def test_a_jaas_file_that_cannot_be_followed_is_refused(text: str | None, words:
     assert "hidden" not in str(refused.value)
 
 
-def test_a_single_node_with_a_host_name_starts_and_lets_no_stranger_follow_it() -> None:
+def test_a_single_node_with_a_host_name_starts_and_lets_no_unauthenticated_node_follow_it() -> None:
     alone = ONE_OF_THREE | {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@kafka-1:9093"}
     assert node(alone | protocols("PLAINTEXT")).broker.listen.is_loopback
     one, other = (tokens(node(alone | protocols("SASL_PLAINTEXT")).broker) for _ in range(2))
@@ -118,7 +118,7 @@ def test_a_controller_has_the_stores_of_its_listener(tmp_path: Path) -> None:
     assert not any("no effect" in remark for remark in config.remarks)
 
 
-def test_where_only_acls_keep_strangers_out_brokers_have_the_protection_of_controllers() -> None:
+def test_where_only_acls_keep_other_nodes_out_brokers_have_the_protection_of_controllers() -> None:
     variables = ONE_OF_THREE | protocols("PLAINTEXT", controller="SASL_PLAINTEXT") | {"KAFKA_SASL_JAAS_CONFIG": ADMIN}
     assert ProblemKind.OPEN_TO_NODES in node(variables).broker.openings
     variables["KAFKA_AUTHORIZER_CLASS_NAME"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

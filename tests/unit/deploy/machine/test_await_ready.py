@@ -41,7 +41,7 @@ def _await(monkeypatch: pytest.MonkeyPatch, folder: Path, lines: list[bytes]) ->
     return reported
 
 
-def test_a_node_that_tells_how_far_it_is_has_its_time(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_node_that_reports_progress_gets_more_time(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lines = [b"STARTING 1 of 2 logs are loaded\n", b"STARTING 2 of 2 logs are loaded\nREA", b"DY node=broker-1\n"]
     assert _await(monkeypatch, tmp_path, lines) == [
         "broker-1: 1 of 2 logs are loaded",
@@ -49,6 +49,6 @@ def test_a_node_that_tells_how_far_it_is_has_its_time(monkeypatch: pytest.Monkey
     ]
 
 
-def test_a_node_that_falls_silent_is_given_up(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_node_that_falls_silent_times_out(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with pytest.raises(NodeStartError, match="it was not ready within"):
         _await(monkeypatch, tmp_path, [b"STARTING 1 of 2 logs are loaded\n"])

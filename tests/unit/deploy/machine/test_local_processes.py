@@ -120,7 +120,7 @@ def test_a_node_that_fails_is_shown_with_the_end_of_its_log() -> None:
     assert not cluster.data_folder.exists()
 
 
-def test_a_silent_node_is_given_up() -> None:
+def test_a_silent_node_times_out() -> None:
     cluster = fake_cluster(controller_config={"fake.ready": "false"})
     with pytest.raises(NodeStartError, match="controller-1 did not start"):
         cluster.start(wait=False, timeout_s=0.5)

@@ -59,7 +59,7 @@ def test_a_listener_with_reuse_address_counts_as_in_use_too() -> None:
         PortReservation(port=port)
 
 
-def test_a_port_of_roots_is_not_called_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_privileged_port_is_not_reported_as_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     class ForbiddingSocket(socket.socket):
         def bind(self, _: object) -> None:
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))

@@ -67,9 +67,7 @@ def test_a_second_recovery_starts_from_the_first(node: Path, capsys: pytest.Capt
     assert "The metadata come from the folder of controller 1" in capsys.readouterr().out
 
 
-def test_other_controllers_are_to_be_formatted_before_they_start(
-    node: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_other_controllers_must_be_formatted_before_they_start(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
     node.write_text(node.read_text().replace("1@localhost:9292", "1@localhost:9292,2@localhost:2,3@localhost:3"))
     assert recover.main(["--config", str(node), "--yes"]) == 0
     said = capsys.readouterr().out

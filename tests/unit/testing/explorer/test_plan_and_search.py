@@ -158,7 +158,7 @@ def test_a_mixture_is_shrunk_to_the_faults_that_it_needs() -> None:
     assert sorted(map(family_of, finding.cause)) == ["kill", "lose_response"]
 
 
-def test_the_whole_time_out_is_waited_for_once() -> None:
+def test_the_full_timeout_is_waited_for_once() -> None:
     exploration = explore(failing(has("kill"), "timeout"), read_options())
     assert [run.seconds for _, run in exploration.runs if run.failure] == [30.0, 5, 5, 5]
 
