@@ -116,7 +116,7 @@ def add_fault(
         fail(_NO_PROGRAM, code=2)
     with control_of(folder) as control:
         check_broker(broker, load_test_cluster(folder).layout)
-        fault_id = control.add_interruption(rule) if rule.action.interrupts else control.add(rule).id
+        fault_id = control.add_interruption(rule) if rule.action.interrupts else control.add(rule)
         if as_json:
             print_json(_as_json(control.status(fault_id)))
         else:

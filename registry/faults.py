@@ -18,8 +18,7 @@ from urllib.parse import parse_qs, unquote
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ..faults.agent.agent import Agent
-from ..faults.agent.exchange import ActiveFault
+from ..faults.agent.agent import ActiveFault, Agent
 from ..faults.fault_rule import FaultRule
 from ..faults.registry_apis import REGISTRY_ID, registry_api_of, status_of, topic_of
 from ..faults.seen_request import SeenPartition, SeenRequest

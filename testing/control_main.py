@@ -16,7 +16,6 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from ..deploy.control.fault import Fault
 from ..deploy.control.remote import METHODS
 from ..deploy.control.remote_messages import ERRORS, decode, encode
 from ..deploy.control.server import ControlServer
@@ -71,8 +70,7 @@ class _Call(socketserver.StreamRequestHandler):
             return getattr(self.server.interruptions, method)(*arguments, **options)
         if method not in METHODS:
             raise ValueError(f"the control process has no method {method}; restart the cluster after an upgrade")
-        result = getattr(self.server.control, method)(*arguments, **options)
-        return result.id if isinstance(result, Fault) else result
+        return getattr(self.server.control, method)(*arguments, **options)
 
 
 class _Interruptions:

@@ -37,7 +37,7 @@ class Faults:
         __tracebackhide__ = True
         control = self._cluster.control
         check_broker(rule.selector.broker, self._cluster.layout)
-        fault_id = control.add(rule).id
+        fault_id = control.add(rule)
         if rule.action.interrupts:
             fault: Fault = Interruption(self._client, self._programs, fault_id, rule, program)
         else:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Unpack
 
@@ -28,7 +28,7 @@ from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches
 from ..proto.records.batch import batches
 from ..transport.real_time import wall_time
-from .bad_records import BadRecords
+from .bad_record import HEADER, VALUES, BadRecord
 from .kit_registry import KitRegistry
 from .record import Decode, Record, Seed
 from .record_schemas import RecordSchemas
@@ -44,6 +44,7 @@ SCHEMAS_TOPIC: Final = "_schemas"
 """The log of the schema registry."""
 _CALL_TIMEOUT_MS: Final = 3000
 _FETCH_BYTES: Final = 1024 * 1024
+_KEY = b"klamm-bad-record"
 
 
 class LogBounds(NamedTuple):
@@ -222,3 +223,43 @@ def _records(partition: TopicPartition, fetched: pb.PartitionFetchResponse, deco
                 timestamp=each.timestamp,
                 _decode=decode,
             )
+
+
+class BadRecords:
+    """Puts bad records among those that a test writes. Each kit has one."""
+
+    def __init__(self, write: Callable[..., object]) -> None:
+        """`write` is `KitClient.write` with its timeout given."""
+        self._write = write
+        self.waiting: list[BadRecord] = []
+        """The bad records that will be written when their topic is next seeded."""
+        self.seeded: dict[str, None] = {}
+        """The topics that were seeded, in that order."""
+
+    def ahead_of(self, topic: str, first: Seed) -> list[Seed]:
+        """Returns the records to write in one batch with `first`, and ahead of it."""
+        self.seeded[topic] = None
+        due = [record for record in self.waiting if record.topic in (None, topic)]
+        self.waiting = [record for record in self.waiting if record not in due]
+        if any(record.kind == "aborted" for record in due):
+            self._write(topic, [first], aborted=True)
+        return [
+            first if each.kind == "duplicate" else _bad_copy(first, each.kind) for each in due if each.kind != "aborted"
+        ]
+
+    def write(self, topic: str, partition: int, kind: str | None) -> None:
+        """Writes one of `VALUES` now."""
+        seed = _bad_copy(Seed(None, _KEY, [], partition, None), kind)
+        self._write(topic, [seed], aborted=False)
+
+    def forget(self) -> None:
+        """Clears the state for the next test."""
+        self.waiting, self.seeded = [], {}
+
+
+def _bad_copy(good: Seed, kind: str | None) -> Seed:
+    """Makes a bad record from a good one. It gets another key, because a null with the same key would be a valid
+    tombstone.
+    """
+    key = None if good.key is None else _KEY
+    return good._replace(value=VALUES[kind or "malformed"], key=key, headers=[*good.headers, (HEADER, b"")])

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import math
 import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial, wraps
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
+from ..deploy.control.fault import WaitLimits
 from ..deploy.machine.polling import CANCELLED, WaitCancelled, monotonic, pause, pause_after
 from ..deploy.machine.waiting import (
     WAIT_SECONDS_MAX,
@@ -67,13 +67,8 @@ def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_
         pause(pause_after(now - began))
 
 
-class Waits:
+class Waits(WaitLimits):
     """The waits of one kit for the program under test. Waits for the cluster itself use `wait_for` directly."""
-
-    def __init__(self) -> None:
-        self.checks: list[Callable[[], None]] = []
-        """They are called before each look, and raise if there is no point in waiting."""
-        self.timeout_s_max = math.inf
 
     def wait_for(self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
         """See the function `wait_for`."""

@@ -17,9 +17,8 @@ from typing import Any, Final, NoReturn, TypeAlias, cast
 import grpc
 
 from ...cluster.security.acls import ANONYMOUS
-from ...faults.agent.agent import Agent
+from ...faults.agent.agent import ActiveFault, Agent, Stream
 from ...faults.agent.call import Call
-from ...faults.agent.exchange import ActiveFault, Stream
 from ...faults.seen_request import SeenRequest
 from ...proto import broker_pb2
 from ...proto.client_warnings.libraries import SDK_SOFTWARE

@@ -13,8 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from typing import Any, Final
 
-from ...faults.agent.agent import Agent
-from ...faults.agent.exchange import Stream
+from ...faults.agent.agent import Agent, Stream
 from ...proto import records_pb2 as pb
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded

@@ -3,58 +3,38 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from types import TracebackType
-from typing import Final, Protocol, Self
+from typing import Final, Self
 
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenRequest
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from ..machine.polling import monotonic, pause
 from ..machine.waiting import WAIT_SECONDS_MAX, blocked_loop_hint, timed_out
-from .fault_table import FaultStatus
+from .server import ControlServer
 from .timeline import why_not_hit
 
 _POLL_SECONDS: Final = 0.05
 
 
-class FaultControl(Protocol):
-    """What a fault needs of the control server, which may be in another process."""
+class WaitLimits:
+    """What can end a wait early."""
 
-    def status(self, fault_id: int) -> FaultStatus: ...
-
-    def wait_for_hit(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest | None: ...
-
-    def wait_for_held(self, fault_id: int, timeout_s: float) -> SeenRequest | None: ...
-
-    def release(self, fault_id: int, *, drop: bool = False) -> None: ...
-
-    def remove(self, fault_id: int) -> None: ...
-
-    def requests(self) -> list[SeenRequest]: ...
-
-
-class WaitLimits(Protocol):
-    """What may end a wait early: checks that raise, and a shorter timeout."""
-
-    @property
-    def checks(self) -> Sequence[Callable[[], None]]: ...
-
-    @property
-    def timeout_s_max(self) -> float: ...
-
-
-class _NoLimits:
-    checks = ()
-    timeout_s_max = math.inf
+    def __init__(self) -> None:
+        self.checks: list[Callable[[], None]] = []
+        """They are called before each poll, and raise an exception if there is no point in waiting."""
+        self.timeout_s_max = math.inf
 
 
 class Fault:
-    """A fault, which is active until it has used up its hits or is removed. The end of a `with` block removes it."""
+    """A fault, active until it has used up its hits or is removed. The end of a `with` block removes it."""
 
-    def __init__(self, control: FaultControl, fault_id: int, rule: FaultRule, limits: WaitLimits | None = None) -> None:
+    def __init__(
+        self, control: ControlServer, fault_id: int, rule: FaultRule, limits: WaitLimits | None = None
+    ) -> None:
         self._control = control
-        self._limits = limits or _NoLimits()
+        self._limits = limits or WaitLimits()
         self.is_optional = False
         self.id = fault_id
         self.rule = rule

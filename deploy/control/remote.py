@@ -13,7 +13,6 @@ from ...faults.seen_request import SeenRequest
 from ..machine.control_process import command_socket
 from ..machine.errors import ClusterStateError, WaitTimeoutError
 from ..machine.layout import ClusterLayout
-from .fault import Fault
 from .remote_messages import ERRORS, decode, encode
 from .server import CALL_SECONDS_MAX, ControlServer
 
@@ -46,9 +45,6 @@ class RemoteControl(ControlServer):
         """:raises ClusterStateError: always"""
         raise ClusterStateError("the control server is in another process, which cannot call back; use follow()")
 
-    def add(self, rule: FaultRule) -> Fault:
-        return Fault(self, self._ask("add", rule), rule)
-
     def call(
         self,
         command: str,
@@ -63,7 +59,7 @@ class RemoteControl(ControlServer):
     # --- faults that need somebody to act, such as to kill a broker. Without a kit, the control process does ------
 
     def add_interruption(self, rule: FaultRule) -> int:
-        """Like `add`. Returns the id."""
+        """Like `add`, for a fault whose action the control process carries out."""
         fault_id: int = self._ask("add_interruption", rule)
         return fault_id
 

@@ -17,9 +17,7 @@ from ...faults.registry_apis import REGISTRY_ID
 from ...faults.seen_request import SeenRequest
 from ..machine.errors import NodeStateError
 from ..machine.polling import monotonic
-from .broker_link import BrokerLink, Reply
-from .broker_links import BrokerLinks
-from .fault import Fault
+from .broker_links import BrokerLink, BrokerLinks, Reply
 from .fault_table import CountedFault, FaultStatus, FaultTable
 from .request_log import RequestLog
 from .rule_check import check_filters, check_rule, check_selector
@@ -54,8 +52,8 @@ class ControlServer:
 
     # --- faults ----------------------------------------------------------------------------------------------
 
-    def add(self, rule: FaultRule) -> Fault:
-        """Adds a fault. It is in force on all running brokers when this returns, and on those that start later.
+    def add(self, rule: FaultRule) -> int:
+        """Adds a fault and returns its id. It is then active on all running brokers, and on those that start later.
 
         :raises ValueError: it could never fire, or Kafka never does what it asks for
         """
@@ -63,7 +61,7 @@ class ControlServer:
         with self._lock:
             fault = self._faults.add(rule)
         self._set_faults()
-        return Fault(self, fault.id, rule)
+        return fault.id
 
     def remove(self, fault_id: int) -> None:
         """Removes a fault. Requests that it is delaying continue at once."""

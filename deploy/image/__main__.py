@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import signal
 import sys
 import threading
@@ -50,7 +51,6 @@ from .environment import DATA_FOLDER, NodeSettings, is_protected, node_settings,
 from .first_start import FirstStart
 from .neighbours import find_voters
 from .other_images import CONFIG_FOLDERS, folder_on_volume, is_for_registry_alone
-from .server_start import read_arguments
 from .shown_settings import without_secrets
 
 if TYPE_CHECKING:
@@ -64,6 +64,9 @@ READY_LINES: Final = (
     "[KafkaRaftServer nodeId={node_id}] Kafka Server started",  # the same, with_kraft()
     "[BrokerLifecycleManager id={node_id}] Transitioning from RECOVERY to RUNNING",  # those for Java
 )
+_DEFAULT_FILES: Final = re.compile(r"(/etc/kafka|(.*/)?config)/(kraft/)?(server|kafka)\.properties")
+"""Kafka's images ship these files, or generate them from the variables."""
+_USAGE: Final = "use kafka-server-start FILE [--override NAME=VALUE]..."
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -241,6 +244,24 @@ def _log_ready(config: BrokerConfig) -> None:
 def _tell_lines(node_id: int) -> None:
     for line in READY_LINES:
         report_to_starter(line.format(node_id=node_id))
+
+
+def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
+    """Reads the arguments of `kafka-server-start`. Returns the text of the file, and a variable for each override.
+
+    :raises KafkaConfigurationError: they have another form, or the file cannot be read
+    """
+    if not arguments:
+        raise KafkaConfigurationError(_USAGE)
+    path, variables = Path(arguments[0]), {}
+    for argument in filter(None, (each.removeprefix("--override").removeprefix("=") for each in arguments[1:])):
+        name, equals, value = argument.partition("=")
+        if not equals:
+            raise KafkaConfigurationError(_USAGE)
+        words = name.replace("_", "__").replace("-", "___").replace(".", "_")
+        variables[f"KAFKA_{words.upper()}"] = value.replace("\\", "\\\\")
+    is_left_out = _DEFAULT_FILES.fullmatch(arguments[0]) and not path.exists()
+    return "" if is_left_out else read_text(path), variables
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from harness.kafka_listener import LISTEN, Serving, serving
 from klamm.broker.faults.kafka_routes import RoutesWithFaults
 from klamm.broker.kafka.context import BrokerContext
 from klamm.broker.listeners import KafkaConfig
+from klamm.deploy.control.fault import Fault
 from klamm.deploy.control.server import ControlServer
 from klamm.faults.agent.agent import Agent
 from klamm.faults.fault_rule import Action, FaultRule, Selector
@@ -31,7 +32,8 @@ class FaultyListener:
         self.agent = agent
 
     async def add(self, api: str | None, action: Action, **selector: Any) -> AsyncFault:
-        return AsyncFault(await in_thread(partial(self.control.add, FaultRule(Selector(api=api, **selector), action))))
+        rule = FaultRule(Selector(api=api, **selector), action)
+        return AsyncFault(Fault(self.control, await in_thread(partial(self.control.add, rule)), rule))
 
     async def requests(self, api: str | None = None, **filters: Any) -> list[SeenRequest]:
         return await in_thread(partial(self.control.requests, api, **filters))

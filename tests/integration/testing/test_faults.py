@@ -16,6 +16,7 @@ from aiokafka import AIOKafkaProducer
 from harness.free_ports import free_range
 from harness.samples import sample
 from harness.waiting import wait_for
+from klamm.deploy.control.fault import Fault
 from klamm.deploy.control.server import ControlServer
 from klamm.testing import Action, FaultRule, Kit, Selector, WaitTimeoutError
 
@@ -132,7 +133,8 @@ def test_the_workers_of_a_broker_take_faults_too() -> None:
         folder = Path(stack.enter_context(TemporaryDirectory()))
         control = stack.enter_context(closing(ControlServer(folder / "kit")))
         control.start()
-        fault = control.add(FaultRule(Selector(api="Produce", broker=1001), Action(kind="lose_request")))
+        rule = FaultRule(Selector(api="Produce", broker=1001), Action(kind="lose_request"))
+        fault = Fault(control, control.add(rule), rule)
         (folder / "node.properties").write_text(
             f"node.id=1\nnum.workers=2\nnum.partitions=2\ncontroller.quorum.voters=1@{controller}\n"
             f"listeners=GRPC://{grpc},KAFKA://{kafka},CONTROLLER://{controller}\nhttp.listener=none\n"

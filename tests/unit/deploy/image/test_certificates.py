@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 from harness.kubernetes_api import KubernetesApi
-from klamm.deploy.image.certificates import main
-from klamm.deploy.image.kubernetes_secret import KubernetesSecret
+from klamm.deploy.image.certificates import KubernetesSecret, main
 from klamm.transport.tls.pem import read_certificates
 
 SHARED = ("--cluster=orders", "--controllers=0,1,2")

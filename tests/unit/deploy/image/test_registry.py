@@ -13,8 +13,7 @@ from klamm.deploy.image import run_folder
 from klamm.deploy.image.__main__ import _registry_beside
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.image.other_images import is_for_registry_alone
-from klamm.deploy.image.registry import registry_settings
-from klamm.deploy.image.registry_brokers import find_brokers
+from klamm.deploy.image.registry import find_brokers, registry_settings
 from klamm.deploy.image.registry_variables import PREFIX, SERVERS, registry_variables
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.registry.settings import RegistrySettings

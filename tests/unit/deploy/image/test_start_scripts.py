@@ -10,8 +10,8 @@ import pytest
 from harness.manifests import DEPLOY
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.image import run_folder
+from klamm.deploy.image.__main__ import read_arguments
 from klamm.deploy.image.environment import node_settings
-from klamm.deploy.image.server_start import read_arguments
 from klamm.deploy.image.tools.__main__ import run
 from klamm.deploy.image.tools.client_settings import ClientSettings
 from klamm.proto.errors import KafkaConfigurationError

@@ -138,7 +138,7 @@ def test_wait_until_names_what_it_waited_for() -> None:
         assert cluster.wait_until(lambda: 7) == 7
         with pytest.raises(WaitTimeoutError, match="pigs to fly"):
             cluster.wait_until(lambda: False, timeout_s=0.01, what="pigs to fly")
-        with pytest.raises(WaitTimeoutError, match=r"test_local_processes\.py, line \d+"):
+        with pytest.raises(WaitTimeoutError, match=r"test_local\.py, line \d+"):
             cluster.wait_until(lambda: False, timeout_s=0.01)
 
 
