@@ -20,8 +20,6 @@ sys.path[:] = [str(TESTS), *(entry for entry in sys.path if Path(entry).resolve(
 
 from campaigns.chaos.campaign import ALL_PARTITIONS, Campaign, CampaignResult, CampaignSettings, commit, python_path  # noqa: E402
 from campaigns.chaos.guard import FOLDER_PREFIX, sweep_dead_campaigns  # noqa: E402
-from campaigns.chaos.history.history import HistoryFile  # noqa: E402
-from campaigns.chaos.history.timeline import write_timeline  # noqa: E402
 from campaigns.chaos.nemesis import CHANGES, FaultKind  # noqa: E402
 from campaigns.chaos.summary import as_text  # noqa: E402
 from campaigns.chaos.users import is_secure  # noqa: E402
@@ -59,11 +57,10 @@ def main() -> int:
     text = report(result)
     print(text)
     (folder / "report.txt").write_text(text, encoding="utf-8")
-    _draw_timeline(result)
     if result.ok:
         for data in folder.glob("nodes/*-disk"):
             shutil.rmtree(data)
-    print(f"history, timeline, report and logs are in {folder}")
+    print(f"history, report and logs are in {folder}")
     return 0 if result.ok else 1
 
 
@@ -84,11 +81,6 @@ def report(result: CampaignResult) -> str:
     anomalies = 0 if verdict is None else verdict.counts.total()
     lines.append(f"{anomalies} anomalies, {len(result.trouble)} other findings")
     return "\n".join(lines)
-
-
-def _draw_timeline(result: CampaignResult) -> None:
-    assert result.history is not None and result.verdict is not None  # run() sets both
-    write_timeline(HistoryFile(result.history), result.verdict, result.history.with_name("timeline.html"))
 
 
 def _is_secure(arguments: argparse.Namespace, seed: int, kinds: frozenset[FaultKind] | None) -> bool:
