@@ -171,22 +171,10 @@ else
 	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(filter-out 0,$(ADD)),--add) --scale $(or $(SCALE),1) --publish
 endif
 
-chaos: dev  ## inject faults into a cluster of real processes for MINUTES=2 and check the results; as root, each node gets its own network; by the seed, or with SECURE=yes, clients log in over TLS
-	$(BIN)/python -P tests/campaigns/chaos/run.py --minutes $(or $(MINUTES),2) $(if $(SEED),--seed $(SEED)) \
+chaos: dev  ## inject faults into a cluster of real processes and check the results; takes MINUTES=2 or ROUNDS, SEED, SECURE=yes or no, and CAMPAIGN=chaos, registry, queues, damage or soak
+	PYTHONPATH=tests $(BIN)/python -m campaigns $(or $(CAMPAIGN),chaos) $(if $(MINUTES),--minutes $(MINUTES)) \
+	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))
-
-registry-chaos: dev  ## let three schema registries write for MINUTES=1 while they and their brokers are killed, and check that nothing is lost
-	PYTHONPATH=tests $(BIN)/python -m campaigns.chaos.registry --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
-
-queue-chaos: dev  ## let workers of the SDK, confluent-kafka and Java share a queue for MINUTES=1 while they and the nodes fail, and check that no job is lost
-	PYTHONPATH=tests $(BIN)/python -m campaigns.chaos.queues --minutes $(or $(MINUTES),1) $(if $(SEED),--seed $(SEED))
-
-damage: dev  ## damage the files of real brokers at random for ROUNDS=20, and check that they heal and lose nothing; SEED=7 begins with that seed
-	PYTHONPATH=tests $(BIN)/python -m campaigns.damage --rounds $(or $(ROUNDS),20) $(if $(SEED),--seed $(SEED))
-
-soak: dev  ## run a steady load for MINUTES=5 at RATE (default: half the capacity) with RESTARTS=3 broker restarts per minute, and check for leaks
-	$(BIN)/python tests/campaigns/soak/run.py --minutes $(or $(MINUTES),5) --restarts $(or $(RESTARTS),3) \
-	  $(if $(RATE),--rate $(RATE))
 
 # Code of newer generators needs newer versions of protobuf and grpcio than Klamm supports. This generator needs Python
 # 3.11 or 3.12 and an old protobuf, so it has its own environment.

@@ -1,4 +1,4 @@
-"""A plain model of one subject, and random requests for it. The registry's simulation and its chaos run share them."""
+"""A plain model of one subject, and random requests for it. The registry's simulation and its campaign share them."""
 
 from __future__ import annotations
 

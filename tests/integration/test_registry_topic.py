@@ -1,4 +1,4 @@
-"""The schema registry's topic on real brokers: its settings, its loss, and a short round of `make registry-chaos`."""
+"""The schema registry's topic on real brokers: its settings and its loss."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from campaigns.chaos.registry import CLUSTER_SETTINGS, Campaign, Instance
+from campaigns.registry.workload import Instance
 from harness.samples import run_python, sample
 from klamm.client import Admin, AsyncAdmin, ConfigResource, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster(3, 1, settings=CLUSTER_SETTINGS) as started:
+    with LocalCluster(3, 1) as started:
         yield started
 
 
@@ -96,11 +96,8 @@ def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalClus
     asyncio.run(run())
 
 
-def test_a_short_round_of_chaos_and_then_the_sample_of_the_page(cluster: LocalCluster, tmp_path: Path) -> None:
-    campaign = Campaign(cluster, tmp_path, seed=1)
-    campaign.run(["kill the leader"])
-    assert campaign.counts["acknowledged"] >= 40 and campaign.counts["compacted"] > 0
-    instance = Instance(cluster, tmp_path / "sample.log")
+def test_the_sample_of_the_page_registers_a_schema(cluster: LocalCluster, tmp_path: Path) -> None:
+    instance = Instance(cluster.bootstrap_servers, tmp_path / "sample.log", {})
     try:
         instance.wait_until_ready()
         program = sample("registry-api-register", {"http://127.0.0.1:8081": instance.url})

@@ -1,6 +1,6 @@
-"""What the operator of a secure cluster does under load: new certificates, and changes of rights, passwords and quotas.
+"""Routine work on a secure cluster under load: new certificates, and changes of ACLs, passwords and quotas.
 
-Other faults go on. So a command is repeated until the cluster has carried it out, and a node is in no other hands while
+The faults continue during this work. So each command is repeated until it succeeds, and no fault may hit a node while
 it gets new certificates.
 """
 
@@ -8,19 +8,11 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
-from random import Random
 from typing import Any, Final
 
-from campaigns.chaos.certificates import Certificates, clients_path, key_path, trust_path
-from campaigns.chaos.client_program import KAFKA_PYTHON, KLAMM, LIBRARIES
-from campaigns.chaos.connection import write_connection
-from campaigns.chaos.fault_runner import CLAIM_SECONDS_MAX, Arena, Note, Passed
-from campaigns.chaos.history.history import Revocation
-from campaigns.chaos.login_observer import LoginObserver
-from campaigns.chaos.nemesis import PlannedFault
 from kafka import KafkaAdminClient  # type: ignore[import-untyped]
 from kafka.errors import KafkaError as KafkaPythonError  # type: ignore[import-untyped]
 from kafka.protocol.admin import AlterClientQuotasRequest  # type: ignore[import-untyped]
@@ -31,100 +23,112 @@ from klamm.deploy.machine.layout import NodeSpec
 from klamm.proto.access_control import AccessControlEntry, AccessControlFilter
 from klamm.proto.errors import KafkaError
 
+from campaigns.clients.connection import write_connection
+from campaigns.clients.program import KAFKA_PYTHON, KLAMM, LIBRARIES
+from campaigns.clients.workload import ClientWorkload
+from campaigns.cluster.certificates import Certificates, clients_path, key_path, trust_path
+from campaigns.cluster.login_observer import LoginObserver
+from campaigns.faults.injector import CLAIM_SECONDS_MAX, Injection
+from campaigns.faults.plan import FaultKind
+from campaigns.history.history import Revocation
+
+Change = Injection[ClientWorkload]
+
 COMMAND_SECONDS_MAX: Final = 120.0
-"""Other faults hold a command up."""
+"""Faults can delay a command for a long time."""
 _CALL_MS: Final = 5_000
 _FORBIDDEN_LIBRARIES: Final = (KLAMM, KAFKA_PYTHON)
-"""Not librdkafka: when a batch is refused, it takes a new producer epoch, and sends under it all that it has no answer
-for, of other partitions too, whether or not it was written (issue 4953 of confluentinc/librdkafka)."""
+"""The users whose right to write is revoked. librdkafka is left out: after a refused batch it takes a new producer
+epoch, and resends all unacknowledged batches, even those that were written (issue 4953 of confluentinc/librdkafka).
+"""
 _QUOTAS: Final = (("producer_byte_rate", 20_000.0), ("consumer_byte_rate", 50_000.0), ("request_percentage", 2.0))
-_LINES_OF_CLIENTS: Final = 2
-"""A broker has certificates for two listeners, and tells of each that it has exchanged them."""
+_CLIENT_LISTENERS: Final = 2
+"""A broker logs the exchange once for each of its two listeners for clients."""
 
 # --- certificates --------------------------------------------------------------------------------------------------
 
 
-def exchange_certificates(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
-    """Each node gets another key and certificate, as once a year."""
-    with _hold(arena, "certificates"):
-        certificates, layout = _certificates(arena), arena.cluster.layout
-        note("all nodes, one after another", "")
-        _exchange(arena, layout.nodes, lambda node: {key_path(layout, node): certificates.of_node(node)})
+def exchange_certificates(fault: Change) -> None:
+    """Gives each node a new key and certificate, as a yearly renewal does."""
+    with _hold(fault, "certificates"):
+        certificates, layout = _certificates(fault), fault.cluster.layout
+        fault.begin("all nodes, one after another")
+        _exchange(fault, layout.nodes, lambda node: {key_path(layout, node): certificates.of_node(node)})
 
 
-def exchange_authority(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
+def exchange_authority(fault: Change) -> None:
     """All nodes get certificates of another authority, in the steps of docs/security/index.md."""
-    with _hold(arena, "certificates"):
-        certificates, cluster = _certificates(arena), arena.cluster
+    with _hold(fault, "certificates"):
+        certificates, cluster = _certificates(fault), fault.cluster
         layout = cluster.layout
-        note("all nodes, one after another, three times", "")
+        fault.begin("all nodes, one after another, three times")
         both = certificates.prepare_authority()
-        cluster.observer.close()  # it opens new connections, which go by what it trusts now
-        _exchange(arena, layout.nodes, lambda node: {trust_path(layout, node): both})
+        cluster.observer.close()  # its new connections trust both authorities
+        _exchange(fault, layout.nodes, lambda node: {trust_path(layout, node): both})
         new = certificates.use_prepared_authority()
         cluster.observer.close()
-        _exchange(arena, layout.nodes, lambda node: {key_path(layout, node): certificates.of_node(node)})
-        _exchange(arena, layout.nodes, lambda node: {trust_path(layout, node): new})
+        _exchange(fault, layout.nodes, lambda node: {key_path(layout, node): certificates.of_node(node)})
+        _exchange(fault, layout.nodes, lambda node: {trust_path(layout, node): new})
 
 
-def exchange_listener_certificates(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
+def exchange_listener_certificates(fault: Change) -> None:
     """Each broker shows clients another certificate, of the same authority."""
-    with _hold(arena, "certificates for clients"):
-        certificates, layout = _certificates(arena), arena.cluster.layout
-        note("all brokers, one after another", "")
+    with _hold(fault, "certificates for clients"):
+        certificates, layout = _certificates(fault), fault.cluster.layout
+        fault.begin("all brokers, one after another")
         _exchange(
-            arena,
+            fault,
             layout.brokers,
             lambda node: {clients_path(layout, node): certificates.for_clients(node)},
-            lines=_LINES_OF_CLIENTS,
+            listeners=_CLIENT_LISTENERS,
         )
 
 
-def _certificates(arena: Arena) -> Certificates:
-    assert arena.cluster.certificates is not None  # these changes are planned for secure clusters alone
-    return arena.cluster.certificates
+def _certificates(fault: Change) -> Certificates:
+    assert fault.cluster.certificates is not None  # these changes are planned only for secure clusters
+    return fault.cluster.certificates
 
 
 def _exchange(
-    arena: Arena, nodes: tuple[NodeSpec, ...], files: Callable[[NodeSpec], Mapping[Path, bytes]], *, lines: int = 1
+    fault: Change, nodes: tuple[NodeSpec, ...], files: Callable[[NodeSpec], Mapping[Path, bytes]], *, listeners: int = 1
 ) -> None:
-    """No node is left out: an authority can be exchanged only if all nodes have taken the step before."""
+    """Waits for every node, because each step of exchanging an authority needs all nodes to have taken the last one."""
     for node in nodes:
         held = False
         while not held:
-            with arena.claim([node]) as held:
+            with fault.testbed.claim([node]) as held:
                 if held:
-                    arena.cluster.exchange(node, files(node), lines=lines)
+                    fault.cluster.exchange(node, files(node), listeners=listeners)
 
 
 # --- users ---------------------------------------------------------------------------------------------------------
 
 
-def take_right(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
-    """One user may not write to some topics for a while. The history says when, so that its writes can be judged."""
-    user = random.choice(_FORBIDDEN_LIBRARIES)
-    numbers = dict(enumerate(arena.fleet.settings.partitions))
+def revoke_write(fault: Change) -> None:
+    """Takes away a user's right to write to some topics for a while, and records the times in the history."""
+    user = fault.random.choice(_FORBIDDEN_LIBRARIES)
+    numbers = dict(enumerate(fault.workload.programs.settings.partitions))
     every = sorted({topic for topic, _ in numbers.values()})
-    topics = random.sample(every, random.randint(1, len(every) - 1))  # with none left, a producer gets no id
+    topics = fault.random.sample(every, fault.random.randint(1, len(every) - 1))  # a producer needs one to get an id
     entries = frozenset(
         entry for topic in topics for entry in access_control_entries(user, ("write",), topic, None, None)
     )
-    with _hold(arena, f"user {user}"):
-        note(f"user {user}", ", ".join(topics))
+    with _hold(fault, f"user {user}"):
+        fault.begin(f"user {user}", ", ".join(topics))
         partitions = tuple(number for number, (topic, _) in numbers.items() if topic in topics)
         asked_ns = time.monotonic_ns()
         gone_ns = gone_until_ns = None
         try:
-            _command(arena, lambda admin: admin.delete_acls(map(_exactly, entries)))
-            if _everybody_knows(arena, lambda rules: not entries & rules):
+            _command(fault, lambda admin: admin.delete_acls(map(_exactly, entries)))
+            if _all_brokers_know(fault, lambda rules: not entries & rules):
                 gone_ns = time.monotonic_ns()
-            arena.pause(planned.duration_s)
+            fault.wait()
         finally:
             gone_until_ns = time.monotonic_ns()
-            _command(arena, lambda admin: admin.create_acls(entries))
-        is_back = _everybody_knows(arena, lambda rules: entries <= rules)
+            _command(fault, lambda admin: admin.create_acls(entries))
+        is_back = _all_brokers_know(fault, lambda rules: entries <= rules)
         back_ns = time.monotonic_ns() if is_back else None
-        arena.revocations.append(Revocation(user, partitions, asked_ns, gone_ns, gone_until_ns, back_ns))
+        fault.workload.history.append(Revocation(user, partitions, asked_ns, gone_ns, gone_until_ns, back_ns))
 
 
 def _exactly(entry: AccessControlEntry) -> AccessControlFilter:
@@ -139,13 +143,14 @@ def _exactly(entry: AccessControlEntry) -> AccessControlFilter:
     )
 
 
-def _everybody_knows(arena: Arena, is_known: Callable[[frozenset[AccessControlEntry]], bool]) -> bool:
-    """Waits until each broker goes by the new rules, even if it is paused now. One that starts later does so at once.
-    False if that takes too long.
+def _all_brokers_know(fault: Change, is_known: Callable[[frozenset[AccessControlEntry]], bool]) -> bool:
+    """Waits until each running or paused broker applies the new ACLs. Returns False if that takes too long.
+
+    A broker that starts later applies them from the start.
     """
-    cluster, observer = arena.cluster, arena.cluster.observer
+    cluster, observer = fault.cluster, fault.cluster.observer
     assert isinstance(observer, LoginObserver)
-    knowing: set[int | None] = {None}  # processes
+    knowing: set[int | None] = {None}  # pids; None is a broker that is down
 
     def all_know() -> bool:
         for spec in cluster.layout.brokers:
@@ -163,31 +168,31 @@ def _everybody_knows(arena: Arena, is_known: Callable[[frozenset[AccessControlEn
         return False
 
 
-def change_password(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
-    """The programs of one user log in with a new password; the old one is worth nothing any more."""
-    user = random.choice(LIBRARIES)
-    with _hold(arena, f"user {user}"):
-        note(f"user {user}", "")
+def change_password(fault: Change) -> None:
+    """Changes the password of one user, whose program must then log in with the new one."""
+    user = fault.random.choice(LIBRARIES)
+    with _hold(fault, f"user {user}"):
+        fault.begin(f"user {user}")
         password = secrets.token_urlsafe()
-        _insist(arena, lambda: arena.cluster.users.add(user, password))
-        write_connection(arena.fleet.settings.connections[user], arena.cluster.connection(user, user))
+        _repeat(fault, lambda: fault.cluster.users.add(user, password))
+        write_connection(fault.workload.programs.settings.connections[user], fault.cluster.connection(user, user))
 
 
-def set_quota(arena: Arena, planned: PlannedFault, random: Random, note: Note) -> None:
+def set_quota(fault: Change) -> None:
     """One user is slowed down for a while."""
-    user, (key, value) = random.choice(LIBRARIES), random.choice(_QUOTAS)
-    with _hold(arena, f"quotas of {user}"):
-        note(f"user {user}", f"{key}={value:g}")
+    user, (key, value) = fault.random.choice(LIBRARIES), fault.random.choice(_QUOTAS)
+    with _hold(fault, f"quotas of {user}"):
+        fault.begin(f"user {user}", f"{key}={value:g}")
         try:
-            _insist(arena, lambda: _alter_quota(arena, user, key, value))
-            arena.pause(planned.duration_s)
+            _repeat(fault, lambda: _alter_quota(fault, user, key, value))
+            fault.wait()
         finally:
-            _insist(arena, lambda: _alter_quota(arena, user, key, None))
+            _repeat(fault, lambda: _alter_quota(fault, user, key, None))
 
 
-def _alter_quota(arena: Arena, user: str, key: str, value: float | None) -> None:
-    """With kafka-python's message: neither its client nor the SDK has a method for this."""
-    admin = KafkaAdminClient(**arena.cluster.connection(KAFKA_PYTHON), request_timeout_ms=_CALL_MS)
+def _alter_quota(fault: Change, user: str, key: str, value: float | None) -> None:
+    """Sends the request itself, because neither kafka-python nor the SDK has a method for it."""
+    admin = KafkaAdminClient(**fault.cluster.connection(KAFKA_PYTHON), request_timeout_ms=_CALL_MS)
     try:
         change = ([("user", user)], [(key, value or 0.0, value is None)])
         response = admin._manager.run(
@@ -202,26 +207,21 @@ def _alter_quota(arena: Arena, user: str, key: str, value: float | None) -> None
 # --- commands ------------------------------------------------------------------------------------------------------
 
 
-@contextmanager
-def _hold(arena: Arena, what: str) -> Iterator[None]:
-    """One change at a time. :raises Passed: another one takes too long"""
-    with arena.claim_thing(what, CLAIM_SECONDS_MAX) as held:
-        if not held:
-            raise Passed(f"others are at work on {what}")
-        yield
+def _hold(fault: Change, resource: str) -> AbstractContextManager[None]:
+    return fault.testbed.exclusive(resource, CLAIM_SECONDS_MAX)
 
 
-def _command(arena: Arena, work: Callable[[Admin], object]) -> None:
-    """As the super user. :raises WaitTimeoutError: the cluster does not carry it out"""
+def _command(fault: Change, work: Callable[[Admin], object]) -> None:
+    """Runs an admin call as the super user. :raises WaitTimeoutError: it does not succeed"""
 
     def carry_out() -> None:
-        with Admin(**arena.cluster.connection(KLAMM), request_timeout_ms=_CALL_MS) as admin:
+        with Admin(**fault.cluster.connection(KLAMM), request_timeout_ms=_CALL_MS) as admin:
             work(admin)
 
-    _insist(arena, carry_out)
+    _repeat(fault, carry_out)
 
 
-def _insist(arena: Arena, work: Callable[[], Any]) -> None:
+def _repeat(fault: Change, work: Callable[[], Any]) -> None:
     """Repeats the work until it succeeds. :raises WaitTimeoutError: it does not"""
 
     def is_done() -> bool:
@@ -231,4 +231,14 @@ def _insist(arena: Arena, work: Callable[[], Any]) -> None:
             return False
         return True
 
-    arena.cluster.wait_until(is_done, timeout_s=COMMAND_SECONDS_MAX, what="a command of the operator")
+    fault.cluster.wait_until(is_done, timeout_s=COMMAND_SECONDS_MAX, what="a command of the operator")
+
+
+SECURITY_CHANGES: Final = (
+    FaultKind("exchange-node-certificates", exchange_certificates, is_security_change=True),
+    FaultKind("exchange-authority", exchange_authority, is_security_change=True),
+    FaultKind("exchange-listener-certificates", exchange_listener_certificates, is_security_change=True),
+    FaultKind("revoke-write", revoke_write, (1.5, 4.0), is_security_change=True),
+    FaultKind("change-password", change_password, is_security_change=True),
+    FaultKind("set-quota", set_quota, (3.0, 8.0), is_security_change=True),
+)

@@ -1,1 +1,1 @@
-"""`make damage`: damages the files of real brokers at random, and checks that no acknowledged record is lost."""
+"""The damage campaign: the files of brokers are damaged at random, and no acknowledged record may be lost."""

@@ -23,12 +23,12 @@ def damage(folder: Path, old_copy: Path, random: Random, *, is_running: bool) ->
         path = _choose_file(folder, random)
         fault = random.choice((_flip_bit, _flip_bit, _flip_bit, _zero_sector, _shorten, _delete, _bring_back))
         with contextlib.suppress(FileNotFoundError):  # a running broker deletes files, too
-            if words := fault(path, old_copy / path.relative_to(folder), random):
-                return f"{path.relative_to(folder)}: {words}"
+            if description := fault(path, old_copy / path.relative_to(folder), random):
+                return f"{path.relative_to(folder)}: {description}"
 
 
 def copy_folder(folder: Path, target: Path) -> None:
-    """Copies file by file, as a backup program does while the broker goes on."""
+    """Copies file by file, as a backup program does while the broker runs."""
     shutil.rmtree(target, ignore_errors=True)
     for parent, _, names in os.walk(folder):
         into = target / Path(parent).relative_to(folder)

@@ -10,6 +10,9 @@ from typing import Any, Final, NamedTuple
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from campaigns.cluster.cluster import Cluster
+from campaigns.workload import Options, Report, Workload
+
 PLAIN: Final = "orders"
 TRANSACTIONAL: Final = "payments"
 COMPACTED: Final = "prices"
@@ -22,38 +25,33 @@ _COMPACTION: Final = {"cleanup.policy": "compact", "delete.retention.ms": "1000"
 _KEYS: Final = 150
 
 
-class BrokenPromise(AssertionError):
-    """A record is lost, something wrong is served, or the cluster does not get well."""
-
-
 class Record(NamedTuple):
     offset: int
     key: bytes | None
     value: bytes | None
 
 
-class Workload:
-    """Three topics: one plain, one with transactions, one with transactions and compaction. And a group's offset."""
+class DamageWorkload(Workload):
+    """Writes to a plain topic, a transactional one, and a transactional and compacted one, and commits an offset.
 
-    def __init__(self, bootstrap_servers: str, random: Random) -> None:
+    It has no clients in the background. The fault and the checker call `write` and `check` between their steps.
+    """
+
+    def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
+        super().__init__(cluster, options, report)
         self._settings = {
-            "bootstrap.servers": bootstrap_servers,
+            "bootstrap.servers": cluster.layout.kafka_bootstrap_servers,
             "log_level": 0,
             "reconnect.backoff.ms": 20,
             "reconnect.backoff.max.ms": 200,
             "retry.backoff.ms": 20,
             "retry.backoff.max.ms": 200,
         }
-        self._random = random
+        self.random = Random(options.seed)
         self._committed: dict[tuple[str, int], list[Record]] = defaultdict(list)
         self._group_offset = 0
 
-    @property
-    def record_count(self) -> int:
-        """How many records were acknowledged, without those of aborted transactions."""
-        return sum(map(len, self._committed.values()))
-
-    def create_topics(self) -> None:
+    def start(self) -> None:
         admin = AdminClient(self._settings)
         topics = [
             NewTopic(PLAIN, 3, 3, config=_SMALL_SEGMENTS),
@@ -62,10 +60,11 @@ class Workload:
         ]
         for future in admin.create_topics(topics).values():
             future.result(WAIT_SECONDS_MAX)
+        self.write()
 
     def write(self) -> None:
-        """Adds some hundreds of records. :raises BrokenPromise: one was not acknowledged."""
-        random = self._random
+        """Adds some hundreds of records. :raises AssertionError: one was not acknowledged."""
+        random = self.random
         settings = {**self._settings, "batch.num.messages": 10, "linger.ms": 1, "enable.idempotence": True}
         self._commit(self._send(Producer(settings), [(PLAIN, number % 3, None) for number in range(300)]))
         producer = Producer({**settings, "transactional.id": "cashier", "transaction.timeout.ms": 300_000})
@@ -87,7 +86,7 @@ class Workload:
     def check(self, rack: str | None = None) -> None:
         """Reads everything with read_committed, from the leaders or from the replicas in a rack.
 
-        :raises BrokenPromise: it is not what was acknowledged.
+        :raises AssertionError: it is not what was acknowledged.
         """
         consumer = self._consumer(**({} if rack is None else {"client.rack": rack}))
         try:
@@ -96,10 +95,12 @@ class Workload:
         finally:
             consumer.close()
         for (topic, number), expected in self._committed.items():
-            if words := difference(expected, read[topic, number], compacted=topic == COMPACTED):
-                raise BrokenPromise(f"{topic}-{number}, read from {rack or 'the leader'}: {words}")
+            if text := difference(expected, read[topic, number], compacted=topic == COMPACTED):
+                raise AssertionError(f"{topic}-{number}, read from {rack or 'the leader'}: {text}")
         if committed.offset != self._group_offset:
-            raise BrokenPromise(f"the group has committed {self._group_offset}, and is told {committed.offset}")
+            raise AssertionError(
+                f"the group has committed {self._group_offset}, but the coordinator reports {committed.offset}"
+            )
 
     def _consumer(self, **settings: str) -> Consumer:
         reading = {"enable.partition.eof": True, "check.crcs": True, "auto.offset.reset": "error"}
@@ -107,7 +108,7 @@ class Workload:
         return Consumer({**self._settings, **reading, **group, "fetch.wait.max.ms": 20, **settings})
 
     def _read(self, consumer: Consumer) -> dict[tuple[str, int], list[Record]]:
-        """Up to the last acknowledged record: a replica learns a little later that it is committed."""
+        """Reads at least to the last acknowledged record, which a follower may only serve a little later."""
         consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in PARTITIONS])
         read: dict[tuple[str, int], list[Record]] = defaultdict(list)
         unfinished, errors = set(PARTITIONS), set()
@@ -115,7 +116,7 @@ class Workload:
         while unfinished:
             if time.monotonic() > deadline:
                 last = {each: read[each][-1].offset if read[each] else None for each in unfinished}
-                raise BrokenPromise(f"a reader stands still after the offsets {last}; its errors: {errors or 'none'}")
+                raise AssertionError(f"a reader is stuck after the offsets {last}; its errors: {errors or 'none'}")
             for message in consumer.consume(10_000, 0.02):
                 partition, error = (message.topic(), message.partition()), message.error()
                 if error is None:
@@ -129,15 +130,16 @@ class Workload:
     def _send(self, producer: Producer, places: list[tuple[str, int, bytes | None]]) -> list[Any]:
         outcomes: list[Any] = []
         for topic, number, key in places:
-            value = None if key and self._random.random() < 0.15 else self._random.randbytes(200)
+            value = None if key and self.random.random() < 0.15 else self.random.randbytes(200)
             producer.produce(topic, value, key, number, on_delivery=lambda *outcome: outcomes.append(outcome))
         unanswered = producer.flush(WAIT_SECONDS_MAX)
         errors = {f"{message.topic()}-{message.partition()} {error.name()}" for error, message in outcomes if error}
         if unanswered or errors:
-            raise BrokenPromise(f"writes fail: {unanswered} have no answer; errors: {errors or 'none'}")
+            raise AssertionError(f"writes fail: {unanswered} have no response; errors: {errors or 'none'}")
         return [message for _, message in outcomes]
 
     def _commit(self, messages: list[Any]) -> None:
+        self.report.counts["records"] += len(messages)
         for message in messages:
             record = Record(message.offset(), message.key(), message.value())
             self._committed[message.topic(), message.partition()].append(record)

@@ -1,9 +1,7 @@
-"""`python -m campaigns.fuzz`: sends damaged requests to a broker's Kafka listener, before and after the login.
+"""Sends malformed requests to a broker's Kafka listener, before and after the login.
 
-    python -m campaigns.fuzz --frames 10000000 [--seed 7] [--who unauthenticated user admin]    exit code 1 if there was
-    a fault
-
-The same seed sends the same requests. For each fault, the shortest request that causes it is printed.
+The same seed sends the same requests. For each fault, the shortest request that causes it is printed, and the exit code
+is 1. `python -m campaigns.fuzz.real_cluster` attacks real processes over TLS instead.
 """
 
 from __future__ import annotations
@@ -17,9 +15,7 @@ from campaigns.fuzz.plan import Who
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m campaigns.fuzz", description="Attacks a broker with damaged requests."
-    )
+    parser = argparse.ArgumentParser(prog="python -m campaigns.fuzz", description=__doc__)
     parser.add_argument("--frames", type=int, default=1_000_000, help="how many requests, by all attackers together")
     parser.add_argument("--seed", type=int, default=0, help="decides the requests")
     parser.add_argument("--who", nargs="+", choices=[who.name.lower() for who in Who], help="only these attackers")

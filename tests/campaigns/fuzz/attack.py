@@ -1,4 +1,4 @@
-"""An attack on one cluster: many visits at a time, until enough requests were sent."""
+"""An attack on one cluster. It opens many connections at a time, called visits, until enough requests were sent."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from time import process_time
 from typing import Final
 
 import psutil
+from klamm.broker.coordination import keys
+from klamm.broker.kafka.table import APIS
+
 from campaigns.fuzz.plan import Leaves, Plan, Visit, Who
 from campaigns.fuzz.target import Target
 from campaigns.fuzz.visitor import REFUSED, Visitor
-from klamm.broker.coordination import keys
-from klamm.broker.kafka.table import APIS
 
 VISITS_AT_ONCE: Final = 100
 SLOW_S: Final = 1.0
@@ -26,7 +27,7 @@ SLOW_S: Final = 1.0
 MEMORY_BYTES: Final = 100 * 1024 * 1024
 """How far one group of visits may raise the peak of the memory in use."""
 _ROUND_S: Final = 0.02
-_ROUNDS_PER_LOOK: Final = 10
+_ROUNDS_PER_CHECK: Final = 10
 _WAIT_S_MAX: Final = 420.0
 """Longer than any time that a client can ask a broker to wait, except for groups."""
 _MAY_WAIT: Final = frozenset({"join_group", "sync_group"})
@@ -74,7 +75,7 @@ class Report:
 
 
 def kind_of(violation: str) -> str:
-    """The same for all violations about the same fault: where it was raised, or the text without its numbers."""
+    """Returns a key for the violation's cause: the place where it was raised, or its text without numbers."""
     places = _PATH.findall(violation)
     if places:
         return "{}:{}".format(*places[-1])
@@ -82,7 +83,7 @@ def kind_of(violation: str) -> str:
 
 
 class Attack:
-    """Lives in the broker's process."""
+    """Runs in the broker's simulated process."""
 
     def __init__(self, target: Target, who: Who, plan: Plan, report: Report, *, slow_s: float = SLOW_S) -> None:
         self._target = target
@@ -101,7 +102,7 @@ class Attack:
             if self._report.frames >= until:
                 break
             await self._round()
-            if not number % _ROUNDS_PER_LOOK:
+            if not number % _ROUNDS_PER_CHECK:
                 self._leave()
                 gc.collect(1)
                 if self._who is not Who.ADMIN and not await self._target.neighbour.is_served():
@@ -135,16 +136,16 @@ class Attack:
         if self._peak_bytes and peak_bytes > self._peak_bytes + MEMORY_BYTES:
             self._target.report_violation(f"{len(visits)} visits took {(peak_bytes - self._peak_bytes) >> 20} MiB")
         self._peak_bytes = max(self._peak_bytes, peak_bytes)
-        self._look(visits)
+        self._collect_violations(visits)
 
-    def _look(self, visits: Sequence[Visit]) -> None:
+    def _collect_violations(self, visits: Sequence[Visit]) -> None:
         self._target.check()
         for text in self._target.violations:
             self._report.note(text, visits)
         self._target.violations.clear()
 
     def _leave(self) -> None:
-        """Clients that have their answers close their connections."""
+        """Clients that have their responses close their connections."""
         left = []
         for visit, visitor in self._waiting:
             if visitor.has_ended:
@@ -156,7 +157,7 @@ class Attack:
         self._waiting = left
 
     async def _settle(self) -> None:
-        """Waits for every answer. Nothing may then be left of the clients."""
+        """Waits for every response. Nothing may then be left of the clients."""
         for _ in range(int(_WAIT_S_MAX / 10)):
             self._leave()
             if not self._waiting:
@@ -167,14 +168,14 @@ class Attack:
                 self._report.note("an unauthenticated client may stay", [visit])
             running = visitor.protocol._running
             if running and not visit.has_unread_responses and running[0].route.api.name not in _MAY_WAIT:
-                self._report.note(f"{running[0].route.api.name} waits for ever", [visit])
+                self._report.note(f"{running[0].route.api.name} never responds", [visit])
             visitor.leave()
         self._waiting.clear()
         await asyncio.sleep(2)
         left = self._target.settled()
         if left is not None:
             self._report.note(f"clients have left behind {left}", ())
-        self._look(())
+        self._collect_violations(())
 
     async def measure(self) -> None:
         """Lets the broker forget its clients, and notes how much memory is in use."""
@@ -188,7 +189,7 @@ class Attack:
         gc.collect()
         resident_bytes = _PROCESS.memory_info().rss
         self._report.memory.append(Memory(self._report.frames, sys.getallocatedblocks(), resident_bytes))
-        self._look(())
+        self._collect_violations(())
 
 
 def _taken(visit: Visit, visitor: Visitor) -> int:

@@ -1,4 +1,4 @@
-"""Runs the attacks of one kind of client, and tells what came of them."""
+"""Runs the attacks of one kind of client in phases, and prints their outcome."""
 
 from __future__ import annotations
 
@@ -7,45 +7,46 @@ from collections.abc import Sequence
 from time import perf_counter
 from typing import Final
 
+from klamm.broker.kafka.route import find_route
+from klamm.broker.kafka.table import APIS
+
 from campaigns.fuzz.attack import SLOW_S, Attack, Memory, Report
 from campaigns.fuzz.grpc_calls import attack_grpc
 from campaigns.fuzz.plan import Plan, Who
 from campaigns.fuzz.shrink import shortest
 from campaigns.fuzz.target import Target, under_attack
-from klamm.broker.kafka.route import find_route
-from klamm.broker.kafka.table import APIS
 
-CHAPTERS: Final = 10
-CHAPTER_FRAMES_MAX: Final = 200_000
-"""Requests of an administrator to one cluster, which may then have nothing left. So the next ones go to a new one."""
+PHASES: Final = 10
+PHASE_FRAMES_MAX: Final = 200_000
+"""An administrator may delete everything, so it gets a new cluster after this many requests."""
 GRPC_SHARE: Final = 10
 """An administrator makes one gRPC call for this number of requests."""
 _GROWTH_BLOCKS: Final = 3_000
 _GROWTH_SHARE: Final = 0.01
-"""Of the memory after the first chapters. Less growth than this may be chance."""
+"""A share of the memory in use after the first phases. Less growth than this may be chance."""
 
 
 def attack(who: Who, frames: int, seed: int, *, quick: bool = False) -> Report:
-    """Sends this number of requests. After each chapter, memory is measured.
+    """Sends this number of requests. After each phase, memory is measured.
 
     :param quick: for a test: does not measure memory and time, and uses only the newest version of each API
     """
     report = Report()
     if not quick:
         _know_all_requests()
-    chapters = 1 if quick or who is Who.ADMIN else CHAPTERS
-    size = min(frames, CHAPTER_FRAMES_MAX) if who is Who.ADMIN else frames // chapters
+    phases = 1 if quick or who is Who.ADMIN else PHASES
+    size = min(frames, PHASE_FRAMES_MAX) if who is Who.ADMIN else frames // phases
 
     async def go(target: Target) -> None:
-        name, words = f"{seed} {who.name} {report.visits}", target.words
-        plan = Plan(name, who, words, newest_only=quick)
+        name, vocabulary = f"{seed} {who.name} {report.visits}", target.vocabulary
+        plan = Plan(name, who, vocabulary, newest_only=quick)
         attack = Attack(target, who, plan, report, slow_s=math.inf if quick else SLOW_S)
-        for _ in range(chapters):
+        for _ in range(phases):
             await attack.run(size)
-            if chapters > 1:
+            if phases > 1:
                 await attack.measure()
         if who is Who.ADMIN:
-            await attack_grpc(target, words, size // GRPC_SHARE, name, report)
+            await attack_grpc(target, vocabulary, size // GRPC_SHARE, name, report)
 
     while report.frames < frames * 0.99:
         under_attack(seed, go)
@@ -53,14 +54,14 @@ def attack(who: Who, frames: int, seed: int, *, quick: bool = False) -> Report:
 
 
 def _know_all_requests() -> None:
-    """A broker makes the codec for a version at its first request. This must not pass for a leak."""
+    """Builds the codecs of all versions now. A broker builds each at its first use, which would look like a leak."""
     for key, api in APIS.items():
         for version in range(api.min_version, api.max_version + 1):
             find_route(key, version)
 
 
 def growth(memory: Sequence[Memory]) -> str | None:
-    """How much more memory is in use at the end than after the first chapters; None if that may be chance."""
+    """How much more memory is in use at the end than after the first phases; None if that may be chance."""
     if len(memory) < 5:
         return None
     first, last = memory[2], memory[-1]

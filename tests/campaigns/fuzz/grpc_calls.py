@@ -1,4 +1,4 @@
-"""Hostile messages to the broker's gRPC services. Their encoding is Protobuf's affair; here the values are hostile."""
+"""Sends messages with hostile values to the broker's gRPC services. Protobuf encodes them, so they are well-formed."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from collections.abc import AsyncIterator, Callable
 from random import Random
 from typing import Any, Final
 
-from campaigns.fuzz.attack import Report
-from campaigns.fuzz.requests import Requests, Words
-from campaigns.fuzz.target import Target
 from google.protobuf.descriptor import FieldDescriptor, MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from harness.grpc_service import Call, Refused
 from klamm.proto import broker_pb2, records_pb2
+
+from campaigns.fuzz.attack import Report
+from campaigns.fuzz.requests import Requests, Vocabulary
+from campaigns.fuzz.target import Target
 
 _AT_ONCE: Final = 50
 _WAIT_S: Final = 30.0
@@ -23,7 +24,7 @@ _MAY_WAIT: Final = frozenset(
     {"JoinGroup", "SyncGroup", "HoldProducerSession", "Produce", "ProduceStream", "Fetch", "Read"}
 )
 _RECORDS_WEIGHT: Final = 5
-"""The service Records has few methods, and much behind them."""
+"""The service Records has few methods but much code behind them, so they are called more often."""
 _JOB_REQUESTS: Final = 5
 _BITS: Final = {
     FieldDescriptor.TYPE_INT32: ("int32", -1),
@@ -94,10 +95,10 @@ class Messages:
         return max(self._requests.number(field.name, kafka_type), least if least == 0 else -(2**63))
 
 
-async def attack_grpc(target: Target, words: Words, calls: int, seed: str, report: Report) -> None:
+async def attack_grpc(target: Target, vocabulary: Vocabulary, calls: int, seed: str, report: Report) -> None:
     """Makes at least this number of calls, each with random messages."""
     random = Random(seed)
-    messages = Messages(seed, Requests(random, words))
+    messages = Messages(seed, Requests(random, vocabulary))
     methods = [
         *broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods,
         *list(records_pb2.DESCRIPTOR.services_by_name["Records"].methods) * _RECORDS_WEIGHT,

@@ -1,7 +1,7 @@
-"""The messages of logins, right ones to begin with, for attacks on what comes before a login.
+"""Valid login messages, which the attacks on the login then mutate.
 
-Nothing in a login is left to chance here: the broker's nonce is always the same, so that the client's last message can
-be made beforehand. And deriving a key from a password, which is slow by design, takes one step instead of thousands.
+The broker's nonce is fixed here, so that the client's last message can be computed in advance. Deriving a key from a
+password, which is slow by design, takes one step instead of thousands.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def scram_first(user: str) -> bytes:
 
 
 def scram_last(mechanism: ScramMechanism, user: str, challenge: bytes, salted_password: bytes) -> bytes:
-    """The client's answer to the broker's `challenge`."""
+    """The client's response to the broker's `challenge`."""
     nonce = challenge.split(b",")[0]
     without = b"c=biws," + nonce
     key = hmac.digest(salted_password, b"Client Key", mechanism.digest)

@@ -1,4 +1,4 @@
-"""What hostile clients do: each visit is one connection, and follows from the seed and its number alone."""
+"""Plans what hostile clients send. A visit is one connection, and depends only on the seed and its number."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ from functools import cache
 from random import Random
 from typing import Final
 
-from campaigns.fuzz.damage import HEADER_BYTES, Request, damaged, framed
-from campaigns.fuzz.logins import tokens
-from campaigns.fuzz.requests import UNIQUE, Requests, Words, valid_batches, versions
 from harness.kafka_client import KEYS, encode, encode_header, request
 from klamm.broker.kafka.table import APIS
 from klamm.broker.security.sasl.config import MECHANISMS
 
+from campaigns.fuzz.logins import tokens
+from campaigns.fuzz.mutations import HEADER_BYTES, Request, damaged, framed
+from campaigns.fuzz.requests import UNIQUE, Requests, Vocabulary, valid_batches, versions
+
 FRAMES_OF_EACH: Final = 6
-"""Valid requests for each version of an API. Visits damage them in ever new ways."""
+"""How many valid requests are made for each version of an API. Each visit mutates them differently."""
 _FREQUENT: Final = {
     "produce": 8,
     "fetch": 4,
@@ -44,7 +45,7 @@ class Who(Enum):
 class Leaves(Enum):
     """When a client closes its connection."""
 
-    AT_ONCE = "after its last request, without waiting for answers"
+    AT_ONCE = "after its last request, without waiting for responses"
     ANSWERED = "when everything is answered"
     NEVER = "only if the broker keeps it for too long"
 
@@ -57,19 +58,19 @@ class Visit:
     writes: Sequence[bytes]
     is_exact: bool  # the writes are the frames, each with its length
     leaves: Leaves
-    has_unread_responses: bool = False  # reads no answers
+    has_unread_responses: bool = False  # reads no responses
     valid: Collection[int] = ()  # places of frames that are valid requests
 
 
 class Plan:
     """All visits of one kind of attacker, as long as the cluster is the same."""
 
-    def __init__(self, seed: str, who: Who, words: Words, *, newest_only: bool = False) -> None:
+    def __init__(self, seed: str, who: Who, vocabulary: Vocabulary, *, newest_only: bool = False) -> None:
         """With `newest_only`, only the newest version of each API is attacked: importing all takes seconds."""
         self._random = Random(seed)
         self._first_seed = self._random.getrandbits(62)
         self._who = who
-        requests = Requests(Random(f"{seed} requests"), words)
+        requests = Requests(Random(f"{seed} requests"), vocabulary)
         self._requests = [
             _marked(requests.frame(api, version))
             for api, version in versions()
@@ -123,7 +124,7 @@ class Plan:
 
 @cache
 def _logins() -> Sequence[Sequence[Request]]:
-    """The messages of whole logins, by every mechanism and in every version."""
+    """Returns the messages of complete logins, for every mechanism and version."""
     software = {"client_software_name": "fuzz", "client_software_version": "1"}
     first = _message("api_versions", 3, **software)
     found = []

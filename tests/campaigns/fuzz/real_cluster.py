@@ -1,7 +1,6 @@
-"""The same attacks over TLS on a real cluster: what only sockets, encryption and the other event loop show.
+"""Runs the same attacks over TLS on real processes, to find what only sockets, encryption and a real event loop show.
 
-`python -m campaigns.fuzz.real_cluster --frames 100000 [--seed 7]`. Exit code 1 if a broker has logged an error, or a
-client that behaves well was not served.
+The exit code is 1 if the broker has logged an error, or if a well-behaved client was not served.
 """
 
 from __future__ import annotations
@@ -17,19 +16,20 @@ from time import perf_counter
 from typing import Final
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
-from campaigns.fuzz.logins import salted_password, scram_first, scram_last
-from campaigns.fuzz.plan import Plan, Visit, Who
-from campaigns.fuzz.requests import Words
 from harness.kafka_client import KafkaClient
 from harness.raw_client import node_log, resident_bytes
 from klamm.client import Admin, NewTopic
 from klamm.cluster.security.scram_credential import ScramMechanism
 from klamm.deploy.local import LocalCluster
 
+from campaigns.fuzz.logins import salted_password, scram_first, scram_last
+from campaigns.fuzz.plan import Plan, Visit, Who
+from campaigns.fuzz.requests import Vocabulary
+
 AT_ONCE: Final = 20
-PATIENCE_S: Final = 0.05
-"""For answers. Some requests may wait for minutes."""
-_FRAMES_PER_LOOK: Final = 5_000
+RESPONSE_WAIT_S: Final = 0.05
+"""How long an attacker waits for responses. Some requests would keep it waiting for minutes."""
+_FRAMES_PER_CHECK: Final = 5_000
 _MECHANISM: Final = ScramMechanism.SCRAM_SHA_512
 _TOPICS: Final = ("t", "compacted", "neighbour")
 _SIGNS: Final = ("Traceback", " ERROR ", " CRITICAL ")
@@ -51,8 +51,8 @@ class RealAttack:
         with Admin(**cluster.client_settings("klamm", "admin")) as admin:
             admin.create_topics([NewTopic(name, 1, 1) for name in _TOPICS])
             topics = admin.describe_topics(_TOPICS[:2])
-        words = Words([topic.name for topic in topics], [topic.topic_id for topic in topics])
-        self._plans = {who: Plan(f"{seed} {who.name}", who, words) for who in (Who.UNAUTHENTICATED, Who.USER)}
+        vocabulary = Vocabulary([topic.name for topic in topics], [topic.topic_id for topic in topics])
+        self._plans = {who: Plan(f"{seed} {who.name}", who, vocabulary) for who in (Who.UNAUTHENTICATED, Who.USER)}
 
     async def run(self, frames: int) -> None:
         """Sends this number of requests. :raises Exception: the well-behaved client was not served."""
@@ -61,7 +61,7 @@ class RealAttack:
         async with AIOKafkaProducer(**settings) as producer, AIOKafkaConsumer(**settings) as consumer:
             consumer.assign([TopicPartition("neighbour", 0)])
             while self.frames < frames:
-                until = min(frames, self.frames + _FRAMES_PER_LOOK)
+                until = min(frames, self.frames + _FRAMES_PER_CHECK)
                 async with asyncio.TaskGroup() as group:
                     for _ in range(AT_ONCE):
                         group.create_task(self._visit_until(until, numbers))
@@ -87,7 +87,7 @@ class RealAttack:
             client.send_bytes(data)
             await client.writer.drain()
         with suppress(TimeoutError):
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(RESPONSE_WAIT_S):
                 while await client.reader.read(65536):
                     pass
 
@@ -101,9 +101,7 @@ class RealAttack:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m campaigns.fuzz.real_cluster", description="Attacks a real secure cluster."
-    )
+    parser = argparse.ArgumentParser(prog="python -m campaigns.fuzz.real_cluster", description=__doc__)
     parser.add_argument("--frames", type=int, default=100_000)
     parser.add_argument("--seed", type=int, default=0)
     given = parser.parse_args()

@@ -48,7 +48,7 @@ _ODD_TEXTS: Final = (
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Words:
+class Vocabulary:
     """What the attackers know about the cluster."""
 
     topics: Sequence[str]
@@ -60,23 +60,23 @@ class Words:
     producer_ids: Sequence[int] = (-1, 0, 1, 1000, 1001)
 
 
-# What fields are about, by their names. The others get any text or number.
-_TEXTS: Final[Mapping[str, Callable[[Words], Sequence[str]]]] = {
-    "topic": lambda words: words.topics,
-    "topic_name": lambda words: words.topics,
-    "topic_names": lambda words: words.topics,
-    "subscribed_topic_names": lambda words: words.topics,
-    "name": lambda words: words.topics,
-    "resource_name": lambda words: (*words.topics, *words.groups, "1", ""),
-    "resource_name_filter": lambda words: (*words.topics, *words.groups),
+# Plausible values for fields with these names. Other fields get any text or number.
+_TEXTS: Final[Mapping[str, Callable[[Vocabulary], Sequence[str]]]] = {
+    "topic": lambda vocabulary: vocabulary.topics,
+    "topic_name": lambda vocabulary: vocabulary.topics,
+    "topic_names": lambda vocabulary: vocabulary.topics,
+    "subscribed_topic_names": lambda vocabulary: vocabulary.topics,
+    "name": lambda vocabulary: vocabulary.topics,
+    "resource_name": lambda vocabulary: (*vocabulary.topics, *vocabulary.groups, "1", ""),
+    "resource_name_filter": lambda vocabulary: (*vocabulary.topics, *vocabulary.groups),
     "group": lambda _: ("g", "g-share", "g-share"),
-    "group_id": lambda words: words.groups,
-    "group_ids": lambda words: words.groups,
-    "groups": lambda words: words.groups,
-    "groups_names": lambda words: words.groups,
-    "key": lambda words: (*words.groups, *words.transactional_ids),
-    "coordinator_keys": lambda words: (*words.groups, *words.transactional_ids),
-    "member_id": lambda words: words.members,
+    "group_id": lambda vocabulary: vocabulary.groups,
+    "group_ids": lambda vocabulary: vocabulary.groups,
+    "groups": lambda vocabulary: vocabulary.groups,
+    "groups_names": lambda vocabulary: vocabulary.groups,
+    "key": lambda vocabulary: (*vocabulary.groups, *vocabulary.transactional_ids),
+    "coordinator_keys": lambda vocabulary: (*vocabulary.groups, *vocabulary.transactional_ids),
+    "member_id": lambda vocabulary: vocabulary.members,
     "group_instance_id": lambda _: ("i1", "i2"),
     "instance_id": lambda _: ("i1", "i2"),
     "subtopology_id": lambda _: ("0", "1"),
@@ -85,15 +85,15 @@ _TEXTS: Final[Mapping[str, Callable[[Words], Sequence[str]]]] = {
     "protocol_name": lambda _: ("range", "range", "roundrobin"),
     "server_assignor": lambda _: ("uniform", "range"),
     "subscribed_topic_regex": lambda _: ("t.*", "(a|b)+", "[", "x{1000}{1000}", "."),
-    "transactional_id": lambda words: words.transactional_ids,
-    "transactional_ids": lambda words: words.transactional_ids,
+    "transactional_id": lambda vocabulary: vocabulary.transactional_ids,
+    "transactional_ids": lambda vocabulary: vocabulary.transactional_ids,
     "transactional_id_pattern": lambda _: ("tx.*", "(", "(x+x+)+y"),
-    "principal": lambda words: [f"User:{user}" for user in words.users],
-    "principal_filter": lambda words: [f"User:{user}" for user in words.users],
+    "principal": lambda vocabulary: [f"User:{user}" for user in vocabulary.users],
+    "principal_filter": lambda vocabulary: [f"User:{user}" for user in vocabulary.users],
     "host": lambda _: ("*", "10.0.3.1"),
     "host_filter": lambda _: ("*", "10.0.3.1"),
     "entity_type": lambda _: ("user", "client-id", "ip"),
-    "entity_name": lambda words: words.users,
+    "entity_name": lambda vocabulary: vocabulary.users,
     "client_software_name": lambda _: ("fuzz",),
     "client_software_version": lambda _: ("1.0",),
     "states_filter": lambda _: ("Stable", "Empty", "Ongoing"),
@@ -121,9 +121,9 @@ _OF_CONFIGS: Final = ("AlterableConfig", "CreatableTopicConfig", "CreateableTopi
 class Requests:
     """Makes requests at random."""
 
-    def __init__(self, random: Random, words: Words) -> None:
+    def __init__(self, random: Random, vocabulary: Vocabulary) -> None:
         self._random = random
-        self.words = words
+        self.vocabulary = vocabulary
         self._batches = valid_batches()
 
     def frame(self, api: Api, version: int) -> bytes:
@@ -148,7 +148,7 @@ class Requests:
         if name == "value":
             return random.choice(_CONFIG_VALUES)
         choices = _TEXTS.get(name)
-        return random.choice(self.words.topics if choices is None else choices(self.words))
+        return random.choice(self.vocabulary.topics if choices is None else choices(self.vocabulary))
 
     def data(self, name: str) -> bytes:
         random = self._random
@@ -157,7 +157,7 @@ class Requests:
         if name == "request_id":
             return random.randbytes(16)
         if name == "metadata":
-            return ConsumerProtocolSubscription(tuple(self.words.topics[:2])).encode()
+            return ConsumerProtocolSubscription(tuple(self.vocabulary.topics[:2])).encode()
         if name == "assignment":
             return ConsumerProtocolAssignment(()).encode()
         return random.randbytes(random.choice((0, 1, 16, 300)))
@@ -168,7 +168,7 @@ class Requests:
             bits = _BITS[kafka_type]
             return random.choice((0 if kafka_type == "uint16" else -(2**bits), 2**bits - 1))
         if name in ("producer_id", "producer_id_filters"):
-            return random.choice(self.words.producer_ids)
+            return random.choice(self.vocabulary.producer_ids)
         if name in ("timestamp", "fetch_offset", "offset", "committed_offset"):
             return random.choice((-5, -4, -3, -2, -1, 0, 0, 1, 100))
         if name.endswith("_ms"):
@@ -188,7 +188,9 @@ class Requests:
 
     def identifier(self) -> UUID:
         random = self._random
-        return UUID(int=random.getrandbits(128) | 1) if random.random() < 0.2 else random.choice(self.words.topic_ids)
+        return (
+            UUID(int=random.getrandbits(128) | 1) if random.random() < 0.2 else random.choice(self.vocabulary.topic_ids)
+        )
 
     def flag(self) -> bool:
         return self._random.random() < 0.5

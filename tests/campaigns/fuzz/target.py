@@ -16,10 +16,6 @@ from typing import Any, Final, TypeVar
 from unittest.mock import patch
 from uuid import UUID
 
-from campaigns.fuzz.logins import PASSWORD, SALT, USER, credential, predictable_logins
-from campaigns.fuzz.plan import Visit, Who
-from campaigns.fuzz.requests import Words
-from campaigns.fuzz.visitor import REFUSED, Visitor, expected_responses
 from harness.kafka_client import KEYS, decode_response, encode, encode_header, part, request
 from harness.record_batches import record_batch
 from klamm.broker.kafka.connection import Connection
@@ -36,6 +32,11 @@ from klamm.proto.command_pb2 import (
     CreateTopicsCommand,
 )
 from simulator.worlds.cluster import ClusterWorld, simulate
+
+from campaigns.fuzz.logins import PASSWORD, SALT, USER, credential, predictable_logins
+from campaigns.fuzz.plan import Visit, Who
+from campaigns.fuzz.requests import Vocabulary
+from campaigns.fuzz.visitor import REFUSED, Visitor, expected_responses
 
 T = TypeVar("T")
 
@@ -68,12 +69,12 @@ _BROKER: Final = {
     "max.incremental.fetch.session.cache.slots": "100",
 }
 _DECISIONS_MAX: Final = 2_000
-"""What the broker remembers of who may do what. It is soon full, so that it cannot pass for a leak."""
+"""The size of the authorizer's cache. It is small, so that it fills early and does not look like a leak."""
 _RESPONSES_MAX: Final = 200
-"""The same for the answers that the controller remembers."""
+"""The size of the controller's cache of responses, which is small for the same reason."""
 _BOTH: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": "User:admin;User:ANONYMOUS",  # who is anonymous can only use gRPC
+    "super.users": "User:admin;User:ANONYMOUS",  # anonymous clients can only use gRPC
 }
 _CONTROLLER: Final = {"metadata.snapshot.entries.max": "100", "metadata.tail.records.max": "100"}
 
@@ -117,17 +118,17 @@ class Target:
         await self.neighbour.until_served()
 
     @property
-    def words(self) -> Words:
+    def vocabulary(self) -> Vocabulary:
         topics = self.context.image().topics
         names = [name for name in _TOPICS if name != NEIGHBOUR]
-        return Words(names, [UUID(int=topics[name].topic_id.int) for name in names])
+        return Vocabulary(names, [UUID(int=topics[name].topic_id.int) for name in names])
 
     def report_violation(self, text: str) -> None:
         """Notes what a broker should never do."""
         self.violations.append(f"{text}; {self.ends[-1]}" if text.startswith(REFUSED) else text)
 
     def check(self) -> None:
-        """Notes what the nodes have failed by."""
+        """Notes the errors that the nodes have failed with."""
         for where, error in self.world.failures:
             self.report_violation(f"{where}: {''.join(traceback.format_exception(error))}")
         self.world.failures.clear()
@@ -160,7 +161,7 @@ class Target:
             "connections": len(others),
             "unauthenticated connections": len(unauthenticated),
             "bytes of requests": limits._held_bytes + unauthenticated._held_bytes,
-            "bytes of answers": self.context.unsent_responses.bytes,
+            "bytes of responses": self.context.unsent_responses.bytes,
         }
         left = [f"{count} {what}" for what, count in counts.items() if count]
         return ", ".join(left) or None
@@ -191,7 +192,7 @@ class Neighbour:
         self._response.set_result(response)
 
     async def call(self, name: str, version: int, **fields: Any) -> Any:
-        """Sends a request. Returns its answer, as kio has it."""
+        """Sends a request. Returns its response, as kio has it."""
         message = request(name, version, **fields)
         self._count += 1
         frame = encode_header(KEYS[name], version, self._count, NEIGHBOUR, flexible=message.__flexible__)

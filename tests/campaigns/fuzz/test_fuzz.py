@@ -1,14 +1,15 @@
-"""A few thousand requests of each attacker; `make fuzz` sends millions."""
+"""A few thousand requests of each attacker; `python -m campaigns.fuzz` sends millions."""
 
 from __future__ import annotations
 
 from typing import Any
 
 import pytest
+from harness.kafka_listener import handlers
+
 from campaigns.fuzz.campaign import attack
 from campaigns.fuzz.plan import Who
 from campaigns.fuzz.shrink import shortest
-from harness.kafka_listener import handlers
 
 FRAMES = 2_000
 

@@ -1,4 +1,4 @@
-"""The client's end of a connection, without a socket: passes bytes to the broker's protocol object, and reads answers.
+"""The client's end of a connection, without a socket. It talks to the broker's protocol object directly.
 
 It checks that the broker answers each request once, in order, or closes the connection.
 """
@@ -31,10 +31,10 @@ class Visitor(asyncio.Transport):
         super().__init__()
         self.protocol = protocol
         self.peer = f"{host}:{port}"
-        self.expected: deque[Expected] | None = None  # None: the client does not check the answers
+        self.expected: deque[Expected] | None = None  # None: the client does not check the responses
         self.valid: Collection[int] = ()  # correlation ids of requests that the broker must answer
         self.on_response: Callable[[bytes], None] | None = None
-        self.has_unread_responses = False  # reads no answers
+        self.has_unread_responses = False  # reads no responses
         self.has_ended = False
         self._address = host, port
         self._report_violation = report_violation
@@ -92,9 +92,9 @@ class Visitor(asyncio.Transport):
         """Closes the connection from this side."""
         if not self._closing:
             if self.expected and not (self.waits or self.has_unread_responses):
-                missing = [key for _, key in self.expected if key != PRODUCE_KEY]  # which may want no answer
+                missing = [key for _, key in self.expected if key != PRODUCE_KEY]  # which may want no response
                 if missing:
-                    self._report_violation(f"no answer to a request for API {missing[0]}")
+                    self._report_violation(f"no response to a request for API {missing[0]}")
             self._closing = True
             self.protocol.eof_received()
             self._end(None)
@@ -153,13 +153,13 @@ class Visitor(asyncio.Transport):
             self._read(bytes(data))
 
     def _read(self, data: bytes) -> None:
-        """Takes whole answers: the broker never writes a part of one."""
+        """Takes complete responses: the broker never writes a part of one."""
         position = 0
         while position < len(data):
             size, correlation_id = _RESPONSE.unpack_from(data, position)
             end = position + 4 + size
             if size < 4 or end > len(data):
-                self._report_violation(f"an answer of {size} bytes, in {len(data) - position} that were written")
+                self._report_violation(f"a response of {size} bytes, in {len(data) - position} that were written")
                 return
             self._take(correlation_id)
             if self.on_response is not None:
@@ -173,13 +173,13 @@ class Visitor(asyncio.Transport):
             if wanted == correlation_id:
                 return
             if key != PRODUCE_KEY:
-                self._report_violation(f"no answer to a request for API {key}, but one to a later request")
+                self._report_violation(f"no response to a request for API {key}, but one to a later request")
                 return
-        self._report_violation("an answer that nobody waits for")
+        self._report_violation("a response that nobody waits for")
 
 
 def expected_responses(frames: Sequence[bytes]) -> deque[Expected]:
-    """What answers these requests have. The broker closes the connection where one has no header."""
+    """Returns the responses that these requests must get. The broker closes the connection where one has no header."""
     return deque(
         (int.from_bytes(frame[4:8], "big", signed=True), int.from_bytes(frame[:2], "big")) if len(frame) >= 8 else _NONE
         for frame in frames

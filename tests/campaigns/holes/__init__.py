@@ -1,1 +1,1 @@
-"""`make holes`: opens each hole of README.md in a copy of the package, to see that its test fails."""
+"""Reopens each security hole of README.md in a copy of the package, and checks that its test fails."""

@@ -1,12 +1,12 @@
-"""`python -m campaigns.holes [WORD ...]`: opens the holes whose tests have one of these words in their names, or all of
-them.
+"""Reopens each security hole of README.md in a copy of the package, and checks that its test fails.
 
-A special case for a client library that is switched off counts as a hole; the word `client-case` selects all of these.
-The exit code is 1 if a test has not noticed its hole. A test that cannot start, or hangs, has not noticed it.
+Switching off a special case for a client library counts as a hole, too. The exit code is 1 if a test does not notice
+its hole, which includes a test that cannot start or hangs.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import shutil
 import subprocess
@@ -16,15 +16,19 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
+from harness.repository import PACKAGES
+
 from campaigns.holes.catalog import HOLES, Hole
 from campaigns.holes.client_cases import CLIENT_HOLES
-from harness.repository import PACKAGES
 
 ROOT: Final = Path(__file__).parents[3]
 _MISTAKES_OF_THE_CATALOG: Final = ("NameError", "SyntaxError", "ImportError")
 
 
-def main(words: list[str]) -> int:
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m campaigns.holes", description=__doc__)
+    parser.add_argument("words", nargs="*", help="parts of the names of tests; client-case selects all special cases")
+    words = parser.parse_args().words
     named = {f"{hole.test} ({number})": hole for number, hole in enumerate(HOLES, start=1)}
     named |= {f"{hole.test} (client-case {name})": hole for name, hole in CLIENT_HOLES.items()}
     holes = {name: hole for name, hole in named.items() if not words or any(word in name for word in words)}
@@ -43,7 +47,7 @@ def main(words: list[str]) -> int:
 
 
 def failure_with(hole: Hole, package: Path) -> str | None:
-    """How the test fails while the hole is open in this copy of the package; None if it does not."""
+    """Opens the hole in this copy of the package, and returns the test's failure message, or None."""
     file, report = package / hole.file, package.with_name("report.xml")
     file.write_text(file.read_text().replace(hole.closed, hole.opened))
     report.unlink(missing_ok=True)
@@ -63,10 +67,10 @@ def failure_with(hole: Hole, package: Path) -> str | None:
 
 
 def place_of(test: str) -> str:
-    """The name by which pytest finds a test."""
+    """Returns the pytest node id of a test."""
     (file,) = (file for file in (ROOT / "tests").rglob("test_*.py") if f"def {test}(" in file.read_text())
     return f"{file}::{test}"
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from campaigns.holes.catalog import Hole
 from klamm.broker.kafka.client_library import CLIENT_CASES
+
+from campaigns.holes.catalog import Hole
 
 SWITCHES: Final = {
     "late-record": ("context.library is ClientLibrary.LIBRDKAFKA and any(", "False and any("),

@@ -1,4 +1,4 @@
-"""The index of the special cases for client libraries fits the code, the tests, and the switches of `make holes`."""
+"""The index of the special cases for client libraries fits the code, the tests, and the switches in client_cases.py."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from campaigns.holes.client_cases import CLIENT_HOLES, SWITCHES
 from klamm.broker.kafka.client_library import CLIENT_CASES, ClientCase, Evidence
+
+from campaigns.holes.client_cases import CLIENT_HOLES, SWITCHES
 
 ROOT = Path(__file__).parents[3]
 INDEX = "broker/kafka/client_library.py"

@@ -1,4 +1,4 @@
-"""The catalog of `make holes` still fits the code and the documentation."""
+"""The catalog of holes still fits the code, and each hole in README.md has the tests that are named there."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 import yaml
+from harness.repository import ROOT
+
 from campaigns.holes.catalog import HOLES, Hole
 
-ROOT = Path(__file__).parents[3]
+README = Path(__file__).with_name("README.md")
 
 
 @pytest.mark.parametrize("hole", HOLES, ids=lambda hole: hole.test)
@@ -22,5 +24,18 @@ def test_a_hole_changes_one_place_and_leaves_valid_code(hole: Hole) -> None:
 
 
 def test_every_test_that_the_documentation_names_has_a_hole() -> None:
-    named = set(re.findall(r"`(test_\w+)`", (ROOT / "tests" / "campaigns" / "holes" / "README.md").read_text()))
+    named = set(re.findall(r"`(test_\w+)`", README.read_text()))
     assert named == {hole.test for hole in HOLES}
+
+
+@pytest.mark.parametrize(("first_cell", "count"), [(r"CVE-\d+-\d+", 12), (r"\d+", 31)])
+def test_each_hole_has_its_test(first_cell: str, count: int) -> None:
+    page = README.read_text(encoding="utf-8")
+    rows = re.findall(rf"^\| {first_cell} \|.*$", page, re.MULTILINE)
+    assert len(rows) == count
+    files = (ROOT / "tests").rglob("test_*.py")
+    tests = {name for file in files for name in re.findall(r"^def (test_\w+)", file.read_text("utf-8"), re.MULTILINE)}
+    for row in rows:
+        named = set(re.findall(r"`(test_\w+)`", row))
+        assert named, row
+        assert named <= tests

@@ -1,4 +1,4 @@
-"""The same few calls with each client library. The settings are the defaults, but for what `CONSUMER` says."""
+"""The same few calls with each client library. The settings are the defaults, except for those in `CONSUMER`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A pytest plugin for tasks.py: repeats each task with each library, and prints how long the slowest round took.
 
-A round is the test with its service's start and end, and the cleanup of the cluster. The cluster starts before.
+A round includes the start and the end of the service and the cleanup of the cluster, but not the cluster's start.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from itertools import cycle
 from typing import Any
 
 import pytest
+
 from campaigns.kit_tasks.libraries import LIBRARIES
 
 _IN_TURN = cycle(LIBRARIES)

@@ -1,6 +1,6 @@
 """The everyday tasks of somebody who tests a Kafka program. Each takes less than ten lines, with every library.
 
-`make test-kit-tasks ROUNDS=20` runs them all; tests/integration/testing/test_tasks.py runs some of them.
+`python -m campaigns.kit_tasks` runs them all, and tests/integration/testing/test_tasks.py runs some of them.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from klamm.testing import Kit
+
 from campaigns.kit_tasks.billing import Billing
 from campaigns.kit_tasks.libraries import LIBRARIES, writer
-from klamm.testing import Kit
 
 TESTS = Path(__file__).parents[2]
 MADE_AT_IMPORT = {library: writer(library) for library in LIBRARIES}

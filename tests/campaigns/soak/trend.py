@@ -1,12 +1,10 @@
-"""Does a series trend up? Pure: points in, a verdict out.
+"""Decides whether a series trends up. Pure.
 
-The slope is Theil and Sen's (the median of the slopes between all pairs), which a few wild points do not move, with
-the lower bound that Kendall's tau gives it: a slope counts if even that bound is above zero. Besides, the rise over the
-whole time must be more than a tolerance, and must be left when its single largest step is taken out: a heap that grows
-once is no leak, one that grows again and again is.
+The slope is the Theil-Sen estimate, the median of the slopes between all pairs of points, which a few outliers do not
+move. A series rises only if the slope's lower confidence bound (from Kendall's tau) is above zero, and the total rise
+exceeds a tolerance. Both must still hold without the largest single step: a heap that grows once is no leak.
 
-What a random walk does cannot be told from a leak by any test. What rises by less than the tolerance is not seen: the
-longer the run, the slower the leak that is found.
+No test can tell a random walk from a leak. A rise below the tolerance is not seen, so longer runs find slower leaks.
 """
 
 from __future__ import annotations
@@ -25,24 +23,24 @@ POINTS_MIN: Final = 6
 BLOCKS_MAX: Final = 24
 IN_A_BLOCK_MIN: Final = 3
 QUANTILE: Final = 3.09
-"""One-sided, 99.9 %: some hundred series are looked at in one run."""
+"""The one-sided 99.9 % quantile. It is so strict because a run judges many series."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """A rise over the time looked at that counts as none: the greater of the two."""
+    """The rise that is ignored: the larger of an absolute amount and a share of the level."""
 
     absolute: float
     relative: float = 0.0  # to the level
 
     def at(self, level: float) -> float:
-        """In the series' own unit."""
+        """Returns the tolerance for a series at this level."""
         return max(self.absolute, self.relative * abs(level))
 
 
 @dataclass(frozen=True, slots=True)
 class Trend:
-    """What was found of one series. Slopes are per second."""
+    """The result for one series. Slopes are per second."""
 
     level: float
     slope: float
@@ -52,12 +50,12 @@ class Trend:
 
     @property
     def rise(self) -> float:
-        """Over the time looked at, in the series' own unit."""
+        """The total rise over the time that was judged."""
         return self.slope * self.span_s
 
 
 def trend(points: Sequence[Point], tolerance: Tolerance) -> Trend | None:
-    """The verdict on points as they are, in any order; None if they are too few for one."""
+    """Judges points in any order. Returns None if there are too few."""
     ordered = sorted(points)
     if len(ordered) < POINTS_MIN or ordered[0][0] == ordered[-1][0]:
         return None
@@ -73,7 +71,7 @@ def trend(points: Sequence[Point], tolerance: Tolerance) -> Trend | None:
 
 
 def theil_sen(points: Sequence[Point]) -> tuple[float, float]:
-    """The slope, and what it is at least with 99.9 % of certainty if the noise of the points is independent."""
+    """Returns the slope, and its lower bound with 99.9 % confidence if the noise of the points is independent."""
     slopes = sorted(
         (later[1] - earlier[1]) / (later[0] - earlier[0])
         for index, earlier in enumerate(points)
@@ -86,7 +84,7 @@ def theil_sen(points: Sequence[Point]) -> tuple[float, float]:
 
 
 def block_medians(points: Sequence[Point]) -> list[Point]:
-    """At most 24 blocks of equal length, and the median of each: neighbours in time are no independent witnesses."""
+    """Reduces a series to the medians of at most 24 blocks, because neighbouring samples are not independent."""
     ordered = sorted(points)
     blocks = min(BLOCKS_MAX, len(ordered) // IN_A_BLOCK_MIN)
     if blocks < 1 or ordered[0][0] == ordered[-1][0]:
@@ -103,10 +101,7 @@ def block_medians(points: Sequence[Point]) -> list[Point]:
 
 
 def at_same_age(incarnations: Sequence[Sequence[Point]], ages_s: tuple[float, float]) -> list[Point]:
-    """One point for each process that lived through these ages: when it started, and its median meanwhile.
-
-    A process that is restarted again and again is compared with its own earlier lives. Its points begin at its start.
-    """
+    """Returns one point for each life that lasted through these ages: its start, and its median at these ages."""
     first, last = ages_s
     points = []
     for lived in incarnations:

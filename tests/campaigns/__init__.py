@@ -1,0 +1,1 @@
+"""Long-running tests. `runner.py` explains how a campaign works, and tests/README.md how to run one."""

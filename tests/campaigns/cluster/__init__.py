@@ -1,0 +1,1 @@
+"""The cluster under test, and the network, disks, clocks and certificates that it runs with."""

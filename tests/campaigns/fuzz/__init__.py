@@ -1,0 +1,1 @@
+"""The fuzzer, which sends malformed requests to a broker. Run it with `python -m campaigns.fuzz`."""

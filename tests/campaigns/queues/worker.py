@@ -1,0 +1,80 @@
+"""A queue worker in Python: `LIBRARY SERVERS GROUP TOPIC`. It prints its journal (journal.py) until its input ends."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Final
+
+from campaigns.queues.journal import FLAKY, HOPELESS, POISON, SLOW
+
+LOCK_MS: Final = 2000
+_THREADS: Final = 4
+
+
+def note(what: str, job: str, delivery_count: int) -> None:
+    os.write(sys.stdout.fileno(), f"{time.monotonic_ns()} {what} {job} {delivery_count}\n".encode())
+
+
+def outcome_of(job: str, delivery_count: int) -> str:
+    """QueueWorker.java has the same rules."""
+    if job.startswith(POISON):
+        return "REJECT"
+    if job.startswith(HOPELESS) or (job.startswith(FLAKY) and delivery_count == 1):
+        return "RELEASE"
+    note("done", job, delivery_count)
+    return "ACCEPT"
+
+
+def with_sdk(servers: str, group: str, topic: str) -> None:
+    from klamm.client import KafkaError, ShareConsumer
+
+    def work() -> None:
+        for job in queue:
+            name = job.value.decode()
+            note("delivered", name, job.delivery_count)
+            time.sleep(1.5 * LOCK_MS / 1000 if name.startswith(SLOW) else 0.002)
+            outcome = outcome_of(name, job.delivery_count)
+            with suppress(KafkaError):  # the SDK logs it
+                getattr(job, outcome.lower())().get()
+                if outcome == "ACCEPT":
+                    note("accepted", name, job.delivery_count)
+
+    with ShareConsumer(topic, bootstrap_servers=servers, group_id=group) as queue, ThreadPoolExecutor() as pool:
+        threads = [pool.submit(work) for _ in range(_THREADS)]
+        sys.stdin.read()
+        queue.stop_taking()
+    for thread in threads:
+        thread.result()
+
+
+def with_confluent(servers: str, group: str, topic: str) -> None:
+    from confluent_kafka import AcknowledgeType, ShareConsumer
+
+    input_reader = threading.Thread(target=sys.stdin.read, daemon=True)
+    input_reader.start()
+    settings = {"bootstrap.servers": servers, "group.id": group, "share.acknowledgement.mode": "explicit"}
+    with ShareConsumer(settings) as consumer:
+        consumer.subscribe([topic])
+        while input_reader.is_alive():
+            accepted = []
+            for message in consumer.poll(0.3):
+                assert message.error() is None, message.error()
+                name, count = (message.value() or b"").decode(), message.delivery_count() or 0
+                note("delivered", name, count)
+                outcome = outcome_of(name, count)
+                consumer.acknowledge(message, AcknowledgeType[outcome])
+                if outcome == "ACCEPT":
+                    accepted.append((message.partition(), name, count))
+            stored = {each.partition for each, error in consumer.commit_sync(20).items() if error is None}
+            for partition, name, count in accepted:
+                if partition in stored:
+                    note("accepted", name, count)
+
+
+if __name__ == "__main__":
+    {"sdk": with_sdk, "confluent": with_confluent}[sys.argv[1]](*sys.argv[2:])

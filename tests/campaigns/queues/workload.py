@@ -1,0 +1,126 @@
+"""A producer of jobs, and one worker each of the SDK, confluent-kafka and Java, which all belong to one share group."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import count
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from contract.kafka_tools import JAVA, KafkaTools, NoKafkaToolsError, compiled
+from klamm.client import Admin, ConfigResource, KafkaError, NewTopic, Producer
+
+from campaigns.child_process import ChildProcess
+from campaigns.cluster.cluster import Cluster
+from campaigns.queues.journal import FLAKY, HOPELESS, PLAIN, POISON, SLOW
+from campaigns.queues.worker import LOCK_MS
+from campaigns.workload import Options, Report, Workload, say
+
+GROUP: Final = "workers"
+TOPIC: Final = "jobs"
+DEAD_LETTERS: Final = "dlq.jobs"
+_PARTITIONS: Final = 3
+_GROUP_SETTINGS: Final = {
+    "share.auto.offset.reset": "earliest",  # jobs are written before the first worker has started
+    "share.record.lock.duration.ms": str(LOCK_MS),
+    "share.retry.backoff.ms": "20",
+    "errors.deadletterqueue.topic.name": DEAD_LETTERS,
+    "errors.deadletterqueue.copy.record.enable": "true",
+}
+_JOB_WEIGHTS: Final = {PLAIN: 900, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
+_BURST: Final = 5
+_BURST_EVERY_S: Final = 0.025
+_WAIT_SECONDS_MAX: Final = 120
+
+
+class QueueWorkload(Workload):
+    """Each start of a worker writes a journal, which `journal.py` describes."""
+
+    target_topics = (TOPIC,)
+
+    def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
+        super().__init__(cluster, options, report)
+        self.jobs: list[str] = []
+        """The jobs whose writes were acknowledged."""
+        self.workers: dict[str, ChildProcess] = {}
+        """The running worker of each library."""
+        self.journals: list[Path] = []
+        self._commands = _worker_commands(cluster)
+        self.admin = Admin(**cluster.connection("klamm"))
+        self._pool = ThreadPoolExecutor(1)
+        self._writer: Future[None] | None = None
+        self._stopping = threading.Event()
+
+    def start(self) -> None:
+        for_dead_letters = {"errors.deadletterqueue.group.enable": "true"}
+        self.admin.create_topics(
+            [NewTopic(TOPIC, _PARTITIONS, 3), NewTopic(DEAD_LETTERS, 1, 3, topic_configs=for_dead_letters)]
+        )
+        self.admin.alter_configs([ConfigResource("group", GROUP, _GROUP_SETTINGS)])
+        for library in self._commands:
+            self.start_worker(library)
+        self._writer = self._pool.submit(self._write)
+        self.cluster.wait_until(
+            lambda: all(journal.stat().st_size for journal in self.journals),
+            timeout_s=_WAIT_SECONDS_MAX,
+            what="a job for each library",
+        )
+
+    def finish(self) -> None:
+        assert self._writer is not None
+        self._stopping.set()
+        self._writer.result()
+        self.cluster.wait_until(self._is_drained, timeout_s=_WAIT_SECONDS_MAX, what="the end of the queue")
+        for worker in self.workers.values():
+            worker.close_input()
+            self.report.problems += worker.await_exit(time.monotonic() + _WAIT_SECONDS_MAX)
+
+    def close(self) -> None:
+        self._stopping.set()
+        for worker in self.workers.values():
+            worker.kill()
+        self._pool.shutdown()
+        self.admin.close()
+
+    def start_worker(self, library: str) -> None:
+        journal = self.options.folder / f"{library}-{len(self.journals) + 1}.journal"
+        command, environment = [*self._commands[library], GROUP, TOPIC], self.cluster.client_environment
+        with journal.open("wb") as output:
+            worker = ChildProcess(
+                f"worker {journal.stem}", command, journal.with_suffix(".log"), environment, stdout=output
+            )
+        self.workers[library] = worker
+        self.journals.append(journal)
+
+    def _write(self) -> None:
+        random, numbers = Random(self.options.seed), count()
+        with Producer(**self.cluster.connection("klamm")) as producer:
+            while not self._stopping.wait(_BURST_EVERY_S):
+                for kind in random.choices(list(_JOB_WEIGHTS), list(_JOB_WEIGHTS.values()), k=_BURST):
+                    job = f"{kind}-{next(numbers)}"
+                    sent = producer.send(TOPIC, job.encode(), partition=random.randrange(_PARTITIONS))
+                    sent.add_callback(lambda name, _: self.jobs.append(name), job)
+
+    def _is_drained(self) -> bool:
+        try:
+            offsets = self.admin.list_share_group_offsets(GROUP)
+        except KafkaError as error:
+            if not error.retriable:
+                raise
+            return False
+        return [each.lag for each in offsets.values()] == [0] * _PARTITIONS
+
+
+def _worker_commands(cluster: Cluster) -> dict[str, list[str]]:
+    python, kafka = [sys.executable, "-P", "-m", "campaigns.queues.worker"], cluster.layout.kafka_bootstrap_servers
+    commands = {"sdk": [*python, "sdk", cluster.layout.bootstrap_servers], "confluent": [*python, "confluent", kafka]}
+    try:
+        class_path = compiled(Path(__file__).with_name("QueueWorker.java"), KafkaTools().class_path)
+    except NoKafkaToolsError as error:
+        say(f"NOT TESTED: a worker with Kafka's Java client: {error}")
+        return commands
+    return commands | {"java": [*JAVA, "-cp", class_path, "QueueWorker", kafka]}

@@ -1,0 +1,1 @@
+"""The registry campaign: three schema registries write while they and their brokers fail."""

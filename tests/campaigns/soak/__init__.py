@@ -1,0 +1,1 @@
+"""The soak campaign: brokers are restarted under the common workload, and no process may leak anything."""

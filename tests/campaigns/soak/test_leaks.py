@@ -1,0 +1,47 @@
+"""Which processes are judged by their own trend, and which are compared with their earlier lives."""
+
+from __future__ import annotations
+
+from campaigns.soak.leaks import TOLERANCES, find_leaks, warm_up_s
+from campaigns.soak.sampler import METRICS
+
+MINUTES_20 = 1200.0
+
+
+def series(began: int, length: int, value: float, growth: float = 0.0) -> list[tuple[float, float]]:
+    return [(float(began + age), value + growth * age) for age in range(0, length, 2)]
+
+
+def test_everything_that_processes_hold_is_judged() -> None:
+    assert set(TOLERANCES) == set(METRICS)
+
+
+def test_a_leak_of_one_process_is_named_and_no_other() -> None:
+    processes = {
+        "controller-1": [{"tasks": series(0, 1200, 40), "threads": series(0, 1200, 9)}],
+        "controller-2": [{"tasks": series(0, 1200, 40, growth=0.02), "threads": series(0, 1200, 9)}],
+    }
+    findings = find_leaks(processes, MINUTES_20)
+    assert [(each.process, each.metric) for each in findings if each.rises] == [("controller-2", "tasks")]
+    assert len(findings) == 4 and all(each.trend is not None for each in findings)
+
+
+def test_growth_during_the_warm_up_is_no_leak() -> None:
+    warming = [(float(second), 1e8 + 1e6 * min(second, 200)) for second in range(0, 1200, 2)]
+    (finding,) = find_leaks({"controller-1": [{"resident memory": warming}]}, MINUTES_20)
+    assert finding.trend is not None and not finding.rises
+    assert warm_up_s(MINUTES_20) == 240
+
+
+def test_a_broker_that_is_restarted_is_compared_with_its_earlier_lives() -> None:
+    steady = [{"file descriptors": series(60 * life, 50, 90, growth=1.0)} for life in range(20)]
+    (finding,) = find_leaks({"broker-1": steady}, MINUTES_20)
+    assert finding.trend is not None and not finding.rises and finding.lives == 20
+    leaking = [{"file descriptors": series(60 * life, 50, 90 + life, growth=1.0)} for life in range(20)]
+    assert find_leaks({"broker-1": leaking}, MINUTES_20)[0].rises
+
+
+def test_too_short_a_run_is_not_judged() -> None:
+    lives = [{"tasks": series(60 * life, 50, 40)} for life in range(3)]
+    (finding,) = find_leaks({"broker-1": lives}, 180)
+    assert finding.trend is None and not finding.rises
