@@ -145,31 +145,8 @@ check: dev  ## check style, types, layers and the generated gRPC code
 simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17, HISTORY=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
 	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(HISTORY),--history $(HISTORY),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0))) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))
 
-bench: dev  ## measure Klamm alone, without Java, and print a table; ROWS="1 sdk" selects rows, ROUNDS=1 and SCALE=0.1 are quicker
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare --systems klamm --rows "$(ROWS)" $(if $(ROUNDS),--rounds $(ROUNDS)) \
-	  --scale $(or $(SCALE),1)
-
-bench-trips: dev  ## measure what a new cluster costs a test, beside an earlier build: BEFORE=d2510bbf, ROUNDS=5
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.trips $(BEFORE) --rounds $(or $(ROUNDS),5)
-
-bench-scaling: dev  ## measure workers, and how costs grow with partitions, clients, groups and brokers; updates docs/operations/scaling.md
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.scaling --rounds $(or $(ROUNDS),5)
-
-bench-build: dev  ## make the compiled build for bench-compare, unless it is up to date
-	@PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.compiled
-
-bench-compare: dev  ## compare the compiled build with Apache Kafka and update docs/internals/performance.md, or with an earlier build: BEFORE=<commit>; ROWS="1 5 6" selects rows, ROUNDS=5, ADD=1 keeps earlier rounds, SCALE=0.1 is quicker
-ifdef BEFORE
-	$(if $(if $(ROWS),$(filter-out 0,$(COMPILED)),goals),@$(MAKE) --no-print-directory bench-build)
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.compare.builds "$(BEFORE)" $(if $(ROWS),--rows "$(ROWS)") \
-	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SCALE),--scale $(SCALE)) $(if $(SETTINGS),--settings "$(SETTINGS)") \
-	  $(if $(filter-out 0,$(COMPILED)),--compiled) $(if $(filter-out 0,$(KAFKA)),--kafka) \
-	  $(if $(filter-out 0,$(SCRAPED)),--scraped) $(if $(TURNS),--turns $(TURNS))
-else
-	@$(MAKE) --no-print-directory bench-build
-	PYTHONPATH="$(CURDIR)/build/compiled:tests" $(BIN)/python -m benchmarks.compare --rows "$(ROWS)" \
-	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(filter-out 0,$(ADD)),--add) --scale $(or $(SCALE),1) --publish
-endif
+bench: dev  ## measure Klamm alone, beside Apache Kafka or beside an earlier commit; ROWS="sdk jobs" selects rows, OPTIONS=--help says more
+	PYTHONPATH=tests $(BIN)/python -m benchmarks $(ROWS) $(OPTIONS)
 
 chaos: dev  ## inject faults into a cluster of real processes and check the results; takes MINUTES=2 or ROUNDS, SEED, SECURE=yes or no, and CAMPAIGN=chaos, registry, queues, damage or soak
 	PYTHONPATH=tests $(BIN)/python -m campaigns $(or $(CAMPAIGN),chaos) $(if $(MINUTES),--minutes $(MINUTES)) \

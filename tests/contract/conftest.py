@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from benchmarks.compare.apache_kafka import ApacheKafka
+from benchmarks.apache_kafka import ApacheKafka
 from contract.kafka_tools import NoKafkaToolsError
 from klamm.deploy.local import LocalCluster
 

@@ -20,7 +20,7 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
-from benchmarks.compare.builds.build import earlier_build
+from benchmarks.builds import PURE, python_of
 from contract.client_load import SECONDS_MAX, Load
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.open_transactions import OpenTransactions
@@ -73,7 +73,7 @@ class Versions:
 
 @pytest.fixture(scope="module")
 def before() -> Path:
-    return earlier_build("before", BEFORE, ROOT).python
+    return python_of(BEFORE, PURE, ROOT)
 
 
 def exchange(cluster: LocalCluster, node: int | str) -> None:

@@ -23,7 +23,7 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from benchmarks.compare.apache_kafka import ApacheKafka, version
+from benchmarks.apache_kafka import ApacheKafka, version
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from contract.access_by_request.kafka_side import outcomes_of_kafka
 from contract.access_by_request.page import PAGE, recorded

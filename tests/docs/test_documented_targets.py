@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from benchmarks.compare.table import BY_KEY
+from benchmarks.__main__ import parse_arguments
 from harness.repository import ROOT
 from harness.samples import run_shell, sample
 
@@ -24,10 +24,8 @@ def test_one_seed_of_the_simulator() -> None:
 
 def test_the_comparison_with_kafka_gets_rows_that_exist() -> None:
     """The comparison itself needs an idle machine and Java, so `make` only prints its commands."""
-    output = run_shell(sample("bench-compare", {"make ": f"{MAKE}--dry-run "}), ROOT).replace("\\\n", "")
-    everything, tools = (shlex.split(line) for line in output.splitlines() if "-m benchmarks.compare --rows" in line)
-    assert everything[everything.index("--rounds") + 1] == "1"
-    assert "--publish" in everything
-    rows = tools[tools.index("--rows") + 1].split()
-    assert len(rows) == 3
-    assert set(rows) <= BY_KEY.keys()
+    output = run_shell(sample("bench", {"make ": f"{MAKE}--dry-run "}), ROOT)
+    commands = [line.partition(" -m benchmarks ")[2] for line in output.splitlines() if " -m benchmarks " in line]
+    (options, everything), (_, tools) = (parse_arguments(shlex.split(command)) for command in commands)
+    assert options.kafka
+    assert len(everything) > len(tools) == 3

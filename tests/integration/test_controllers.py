@@ -412,7 +412,7 @@ def test_a_controller_whose_disk_is_full_stops_and_the_others_go_on(tmp_path: Pa
 
 
 def test_an_idle_controller_is_small(tmp_path: Path) -> None:
-    """How quiet it is, unit/controller/raft/test_idle.py counts, and `make bench` measures."""
+    """unit/controller/raft/test_idle.py counts the idle work, and `make bench ROWS=partitions` measures it."""
 
     async def measure(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 3) as started:

@@ -6,7 +6,7 @@ import argparse
 import asyncio
 from contextlib import closing
 
-from benchmarks.compare.apache_kafka import ApacheKafka, version
+from benchmarks.apache_kafka import ApacheKafka, version
 from contract.access_by_request.kafka_side import outcomes_of_kafka
 from contract.access_by_request.klamm_side import new_cluster, outcomes_of_klamm
 from contract.access_by_request.page import PAGE, page, record

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.compare.apache_kafka import ApacheKafka
+from benchmarks.apache_kafka import ApacheKafka
 from contract.access_by_request.kafka_requests import KAFKA_REQUESTS
 from contract.access_by_request.over_kafka import Listener, outcomes
 from contract.access_by_request.preparation import prepare

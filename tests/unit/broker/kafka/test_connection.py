@@ -591,7 +591,7 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
 
 
 def test_idle_connections_cost_little() -> None:
-    """Measures only Python's memory: the benchmark measures that of the kernel and uvloop."""
+    """Measures only Python's memory, and not that of the kernel or uvloop."""
     import tracemalloc
 
     async def test(served: Serving) -> None:

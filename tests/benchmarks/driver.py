@@ -1,0 +1,94 @@
+"""Runs rows on all sides in turn, round after round.
+
+Rows with the same kind of cluster share one, and each round starts new clusters. Clusters of one broker run at the same
+time, so that each row is measured on all sides within a short time: the speed of a shared machine can change within
+minutes. Larger clusters have the machine to themselves.
+"""
+
+from __future__ import annotations
+
+import itertools
+import resource
+import time
+import traceback
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+
+from benchmarks.results import RowResult, number
+from benchmarks.row import Row, Side, Work, log
+from benchmarks.usage import wait_until_quiet
+
+
+class Driver:
+    """Collects the samples. An exception fails the row, but not the run, because other rows may have taken hours."""
+
+    def __init__(self, rows: Sequence[Row], sides: Sequence[Side], scale: float, machine: Mapping[str, str]) -> None:
+        self._rows = rows
+        self._sides = sides
+        self._scale = scale
+        now = datetime.now(UTC).isoformat(timespec="seconds")
+        self.results = {row.key: RowResult(now, machine, " ".join((row.run.__doc__ or "").split())) for row in rows}
+
+    def run(self, rounds: int, minutes: float | None, save: Callable[[Mapping[str, RowResult]], None]) -> None:
+        """Runs this many rounds, or as many as fit into `minutes` if that is given. Calls `save` after each round."""
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for nodes with thousands of partitions
+        began = time.monotonic()
+        for done in itertools.count(1):
+            self._run_round(done, self._sides if done % 2 else self._sides[::-1])
+            save(self.results)
+            minutes_after_next = (time.monotonic() - began) / 60 * (done + 1) / done
+            if done >= rounds if minutes is None else minutes_after_next > minutes:
+                return
+
+    def _run_round(self, round_number: int, sides: Sequence[Side]) -> None:
+        for group in _groups(self._rows):
+            log(f"round {round_number}: {' '.join(row.key for row in group)}")
+            for together in [sides] if group[0].brokers == 1 else [[side] for side in sides]:
+                self._run_group(group, together)
+            for row in group:
+                self.results[row.key].rounds += 1
+
+    def _run_group(self, group: Sequence[Row], sides: Sequence[Side]) -> None:
+        works: dict[str, Work] = {}
+        try:
+            for row, side in itertools.product(group, sides):
+                try:
+                    if side.name not in works:
+                        works[side.name] = self._start(row, side)
+                    wait_until_quiet([pid for name, work in works.items() if name != side.name for pid in work.pids()])
+                    self._run_row(row, works[side.name])
+                except Exception as error:  # noqa: BLE001 - see the class
+                    traceback.print_exception(error)
+                    self.results[row.key].errors.append(f"{side.name}: {type(error).__name__}: {error}")
+                    if side.name in works:
+                        works.pop(side.name).close()  # it may be broken, so the next row gets a new cluster
+        finally:
+            for work in works.values():
+                work.close()
+
+    def _start(self, row: Row, side: Side) -> Work:
+        work = side.start_cluster(row.brokers, over_tls=row.over_tls) if row.brokers else Work(side)
+        work.scale = self._scale
+        return work
+
+    def _run_row(self, row: Row, work: Work) -> None:
+        """The samples count only if the row passes all its checks."""
+        if row.warm and not work.is_warm:
+            work.warm_up()
+        samples = []
+        for sample in row.run(work):
+            log(f"{work.side.name} {row.key}, {sample.figure}: {number(sample.value)} {sample.unit}")
+            samples.append(sample)
+        if not row.alone:
+            work.delete_topics()
+        for figure, value, unit in samples:
+            self.results[row.key].add(figure, unit, work.side.name, value)
+
+
+def _groups(rows: Iterable[Row]) -> list[list[Row]]:
+    """Groups the rows that can share a cluster."""
+    groups: dict[object, list[Row]] = {}
+    for row in rows:
+        groups.setdefault(row.key if row.alone or not row.brokers else (row.brokers, row.over_tls), []).append(row)
+    return list(groups.values())

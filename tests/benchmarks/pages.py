@@ -1,0 +1,210 @@
+"""Writes results into docs/internals/performance.md and docs/operations/scaling.md, and draws their charts.
+
+Only the text between two marks is generated. The rest of each page is written by hand.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from statistics import median, mode
+from typing import Final, NamedTuple
+
+from benchmarks.builds import COMPILED, FOLDER
+from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
+from benchmarks.results import KAFKA, KLAMM, RowResult, load, number, save, spread
+from benchmarks.rows import scaling
+from benchmarks.table import BY_KEY, SETS
+from harness.repository import ROOT
+
+PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
+SCALING: Final = ROOT / "docs" / "operations" / "scaling.md"
+PENDING: Final = ROOT / FOLDER / "results.json"
+"""The results of earlier runs with `--publish`. They let the long comparison run in parts."""
+END_MARK: Final = "<!-- up to here -->"
+LOSSES_NAMED_MAX: Final = 4
+
+Results = Mapping[str, RowResult]
+
+
+class Line(NamedTuple):
+    """A line of the table in performance.md, and a bar of its chart."""
+
+    key: str
+    figure: str
+    name: str
+
+
+LINES: Final = (
+    Line("producer-tool", "throughput", "kafka-producer-perf-test"),
+    Line("producer-tool", "processor time", "kafka-producer-perf-test, brokers' processor time"),
+    Line("consumer-tool", "throughput", "kafka-consumer-perf-test"),
+    Line("latency-tool", "average", "kafka-e2e-latency, average"),
+    Line("latency-tool", "99th percentile", "kafka-e2e-latency, 99th percentile"),
+    Line("produce", "1 KB", "produce large batches, one broker"),
+    Line("produce-replicated", "1 KB", "produce large batches"),
+    Line("produce-tls", "1 KB", "produce large batches over TLS"),
+    Line("transactions", "1 KB", "produce in transactions of 100 ms"),
+    Line("consume", "1 consumer", "consume, one broker"),
+    Line("requests", "1 in flight", "one 100 B record at a time, one broker"),
+    Line("sdk", "produce", "Klamm's producer against confluent-kafka"),
+    Line("sdk", "consume", "Klamm's consumer against confluent-kafka"),
+    Line("memory", "10 s after 1 GB, shared pages once", "memory after 1 GB, shared pages once"),
+    Line("start", "start to first acked record", "start a new cluster"),
+    Line("many-partitions", "restart", "restart with 5,000 partitions"),
+    Line("leader-failover", "kill to next acked record", "failover after kill -9 of a leader"),
+    Line("controller-failover", "kill to next created topic", "failover after kill -9 of the controller"),
+)
+
+
+class IncompleteError(Exception):
+    """Some results that a page needs are missing."""
+
+
+def save_pending(results: Results) -> None:
+    """Replaces the stored results of these rows."""
+    save(PENDING, {**load(PENDING), **results})
+
+
+def publish(results: Results) -> None:
+    """Writes the page that the results of this run belong to, or says which rows it still needs."""
+    try:
+        if results.keys() == set(SETS["scaling"]):
+            write_scaling(SCALING, results)
+        else:
+            write_performance(PERFORMANCE, load(PENDING))
+    except IncompleteError as error:
+        print(f"Not published: {error}", file=sys.stderr)
+
+
+def write_performance(page: Path, new: Results) -> None:
+    """Writes the table, the chart and the samples. Rows that are not in `new` keep their published results.
+
+    :raises IncompleteError: the rows have not all been measured on one machine and one build. Nothing is written.
+    """
+    known = {**load(page.with_suffix(".json")), **new}
+    results = {key: known[key] for key in SETS["comparison"] if key in known}
+    latest = max(results.values(), key=lambda result: result.measured).environment
+    missing = [
+        key
+        for key in SETS["comparison"]
+        if key not in results
+        or results[key].environment != latest
+        or not all(_advantage(results[key], line.figure) for line in LINES if line.key == key)
+    ]
+    if missing:
+        raise IncompleteError(f"these rows must still be measured on this machine and build: {' '.join(missing)}")
+    rounds = mode(results[line.key].rounds for line in LINES)
+    first = results[LINES[0].key]
+    parts = [
+        _table(("work", "unit", "Klamm", "Apache Kafka", "advantage"), _comparison(results, rounds)),
+        f"Medians (lowest..highest) of {_rounds(rounds)} unless a line says otherwise, {_conditions(first)}, "
+        f"and Apache Kafka {first.environment['Apache Kafka']}.",
+        _other_losses(results),
+    ]
+    if failures := sum(len(result.errors) for result in results.values()):
+        parts.append(f"Failed runs, which that file lists too: {failures}.")
+    _replace(page, "comparison", parts)
+    bars = [Bar(line.name, _advantage(results[line.key], line.figure) or 1.0) for line in LINES]
+    chart = bar_chart("How many times better Klamm is than Apache Kafka", bars)
+    page.with_suffix(".svg").write_text(chart, encoding="utf-8")
+    save(page.with_suffix(".json"), results)
+
+
+def _advantage(result: RowResult, figure: str) -> float | None:
+    """Returns how many times better Klamm's median is than Kafka's, or None if one of them is missing or zero."""
+    klamm, kafka = (median(result.figures.get(figure, {}).get(side) or [0]) for side in (KLAMM, KAFKA))
+    if not klamm or not kafka:
+        return None
+    return klamm / kafka if result.units[figure].endswith("/s") else kafka / klamm
+
+
+def _comparison(results: Results, usual_rounds: int) -> Iterator[Sequence[str]]:
+    for key, figure, name in LINES:
+        result = results[key]
+        advantage = _advantage(result, figure) or 1.0
+        yield (
+            name if result.rounds == usual_rounds else f"{name} ({_rounds(result.rounds)})",
+            result.units[figure],
+            *(spread(result.figures[figure][side]) for side in (KLAMM, KAFKA)),
+            f"**{advantage:.2f}**" if advantage < 1 else number(advantage),
+        )
+
+
+def _other_losses(results: Results) -> str:
+    """Names the figures outside the table in which Klamm is behind. An advantage that rounds to 1.00 is a tie."""
+    shown = {(line.key, line.figure) for line in LINES}
+    others = [
+        (advantage, f"{BY_KEY[key].title}: {figure}")
+        for key, result in results.items()
+        for figure in result.figures
+        if (key, figure) not in shown and (advantage := _advantage(result, figure))
+    ]
+    losses = [f"* {name} (**{advantage:.2f}**)" for advantage, name in sorted(others) if round(advantage, 2) < 1]
+    text = "[performance.json](performance.json) has all samples, says how each is measured, "
+    text += f"and has {len(others)} more figures."
+    if not losses:
+        return f"{text} Klamm is behind in none of those."
+    which = ", most of all in" if len(losses) > LOSSES_NAMED_MAX else ""
+    return "\n".join([f"{text} Klamm is behind in {len(losses)} of those{which}:", "", *losses[:LOSSES_NAMED_MAX]])
+
+
+def write_scaling(page: Path, results: Results) -> None:
+    """Writes both tables and the chart. :raises IncompleteError: a row has failed. Nothing is written."""
+    if failed := [key for key, result in results.items() if result.errors]:
+        raise IncompleteError(f"these rows have failed: {' '.join(failed)}")
+    workers = results["workers"]
+    conditions = f"Medians (lowest..highest) of {_rounds(workers.rounds)}, {_conditions(workers)}."
+    head = ("in flight", "workers", "requests/s", "ratio", "broker, µs a request", "client, µs a request", "memory, MB")
+    _replace(page, "workers", [conditions, _table(head, _workers(workers))])
+
+    lines, processor_panels, memory_panels = [], [], []
+    for key, sizes in scaling.SIZES.items():
+        result, names = results[key], {size: scaling.size_name(size, key) for size in sizes}
+        processor = {size: result.figures[name][KLAMM] for size, name in names.items()}
+        memory = {size: result.figures[f"{name}: memory"][KLAMM] for size, name in names.items()}
+        unit = result.units[names[sizes[0]]]
+        lines += [(names[size], spread(processor[size]), unit, number(median(memory[size]))) for size in sizes]
+        processor_panels.append(Panel(f"{key}: {unit}", processor))
+        memory_panels.append(Panel(f"{key}: MB", memory))
+    _replace(page, "costs", [conditions, _table(("size", "processor time", "unit", "memory, MB"), lines)])
+    chart = grid_of_charts("Processor time and memory of all nodes", [processor_panels, memory_panels])
+    page.with_suffix(".svg").write_text(chart, encoding="utf-8")
+
+
+def _workers(result: RowResult) -> Iterator[Sequence[str]]:
+    def samples(in_flight: int, count: int, figure: str) -> list[float]:
+        return result.figures[f"{scaling.workers_name(in_flight, count)}: {figure}"][KLAMM]
+
+    for in_flight in scaling.IN_FLIGHT:
+        for count in scaling.WORKERS:
+            rates = samples(in_flight, count, "rate")
+            ratios = [rate / one for rate, one in zip(rates, samples(in_flight, 1, "rate"), strict=True)]
+            costs = [spread(samples(in_flight, count, figure)) for figure in ("broker", "client")]
+            memory = number(median(samples(in_flight, count, "memory")))
+            yield str(in_flight), str(count), spread(rates), spread(ratios) if count > 1 else "", *costs, memory
+
+
+def _rounds(count: int) -> str:
+    return f"{count} round{'s' * (count != 1)}"
+
+
+def _conditions(result: RowResult) -> str:
+    used = result.environment
+    build = "compiled for" if used["build"] == COMPILED else "in pure"
+    return (
+        f"measured on {result.measured[:10]} on {used['cores']} cores ({used['processor']}) "
+        f"with Klamm {used['Klamm']}, {build} Python {used['Python'].partition(',')[0]}"
+    )
+
+
+def _table(head: Sequence[str], lines: Iterable[Sequence[str]]) -> str:
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (head, ["---"] * len(head), *lines))
+
+
+def _replace(page: Path, name: str, paragraphs: Sequence[str]) -> None:
+    """Replaces the generated part of a page that has this name."""
+    mark = f"<!-- {name}: written by make bench -->"
+    before, rest = page.read_text(encoding="utf-8").split(mark)
+    page.write_text("\n\n".join((before + mark, *paragraphs, rest[rest.index(END_MARK) :])), encoding="utf-8")

@@ -1,0 +1,68 @@
+"""Apache Kafka's own benchmark tools, with their default settings and the JVM options of their start scripts.
+
+Each run starts a new JVM, as it would from a shell. The figures are those that the tool prints.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from benchmarks.apache_kafka import COLLECTOR
+from benchmarks.loads import ClientError, output_of
+from contract.kafka_tools import KafkaTools
+
+RECORD_SIZE: Final = 1000
+HEAPS: Final = {"ProducerPerformance": "-Xmx512M", "ConsumerPerformance": "-Xmx512M", "EndToEndLatency": "-Xmx256M"}
+
+
+class Latency(NamedTuple):
+    """The time from sending a record until a consumer has it."""
+
+    average_ms: float
+    percentile_99_ms: float
+    """The tool rounds it down to whole milliseconds."""
+
+
+def produce(servers: str, topic: str, count: int) -> float:
+    """Returns the records per second of kafka-producer-perf-test. :raises ClientError: it did not send all."""
+    size, unthrottled = ("--record-size", str(RECORD_SIZE)), ("--throughput", "-1")
+    output = _run("ProducerPerformance", servers, topic, count, *size, *unthrottled)
+    # Only the last line has percentiles. The others report the progress.
+    sent, rate = _numbers(r"^(\d+) records sent, ([\d.]+) records/sec .* 99th", output)
+    if sent != count:
+        raise ClientError(f"the producer tool sent {sent:.0f} of {count} records")
+    return rate
+
+
+def consume(servers: str, topic: str, count: int) -> float:
+    """Returns the records per second of kafka-consumer-perf-test after it has joined its group (`fetch.nMsg.sec`).
+
+    :raises ClientError: it got another number of records.
+    """
+    output = _run("ConsumerPerformance", servers, topic, count)
+    head, values = output.splitlines()[0], output.splitlines()[-1]
+    columns = dict(zip(head.split(", "), values.split(", "), strict=True))
+    if (got := int(columns["data.consumed.in.nMsg"])) != count:
+        raise ClientError(f"the consumer tool got {got} of {count} records")
+    return float(columns["fetch.nMsg.sec"])
+
+
+def latency(servers: str, topic: str, count: int) -> Latency:
+    """Runs kafka-e2e-latency with acks=all. :raises ClientError: a record did not arrive as it was sent."""
+    output = _run("EndToEndLatency", servers, topic, count, "--record-size", str(RECORD_SIZE), "--producer-acks", "all")
+    return Latency(*_numbers(r"^Avg latency: ([\d.]+) ms\s+Percentiles: .* 99th = (\d+)", output))
+
+
+def _numbers(pattern: str, output: str) -> list[float]:
+    found = re.search(pattern, output, re.MULTILINE)
+    if found is None:
+        raise ClientError(f"a tool printed no result: {output[-1500:]}")
+    return [float(text) for text in found.groups()]
+
+
+def _run(tool: str, servers: str, topic: str, count: int, *others: str) -> str:
+    # In other locales, the tools print decimal commas.
+    java = ("java", HEAPS[tool], *COLLECTOR, "-Duser.language=en", "-Duser.country=US", "-cp", KafkaTools().class_path)
+    arguments = ("--bootstrap-server", servers, "--topic", topic, "--num-records", str(count), *others)
+    return output_of([*java, f"org.apache.kafka.tools.{tool}", *arguments])

@@ -1,0 +1,57 @@
+"""Rows that measure what a cluster costs: its memory, the processor time of a request, and the time of a test."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from statistics import mean
+
+from benchmarks import loads, usage, wire
+from benchmarks.row import KILOBYTE, PARTITIONS, Sample, Work
+
+
+def memory(work: Work) -> Iterator[Sample]:
+    """Resident memory of all processes of a cluster of three brokers, added up (RSS). Pages that several processes
+    share, such as those of libraries, count once for each. The figures "shared pages once" count them once (PSS), which
+    is what the cluster takes from the machine. Klamm's launcher, which has forked the nodes, counts too. Idle: 5 s
+    after the first record of a new cluster. 10 s after 1 GB: 1,000,000 records of 1 KB have been produced as in the row
+    "produce-replicated" and read by one consumer, without a warm-up."""
+    time.sleep(5)
+    yield from _memory_samples(work, "idle")
+    topic, count = work.topic(PARTITIONS, 3), work.count(1_000_000)
+    loads.produce(work.servers, topic, count, PARTITIONS, KILOBYTE, "all")
+    loads.consume(work.servers, topic, count + 1, PARTITIONS)
+    time.sleep(10)
+    yield from _memory_samples(work, "10 s after 1 GB")
+
+
+def _memory_samples(work: Work, when: str) -> Iterator[Sample]:
+    used = usage.memory(work.pids())
+    yield Sample(when, used.rss_mb, "MB")
+    yield Sample(f"{when}, shared pages once", used.pss_mb, "MB")
+
+
+def request_cost(work: Work) -> Iterator[Sample]:
+    """The processor time of one broker for each of 100,000 requests as in the row "requests", with 8 in flight on one
+    connection. 5,000 requests before them do not count."""
+    topic, pids, warm_up, count = work.topic(1), work.pids(), work.count(5_000), work.count(100_000)
+    leaders = [(work.cluster.addresses[1], 0)]
+    wire.one_record_requests(leaders, topic, warm_up, 8)
+    before = usage.processor_seconds(pids)
+    wire.one_record_requests(leaders, topic, count, 8)
+    seconds = usage.processor_seconds(pids) - before
+    loads.check_count(work.servers, topic, 1, warm_up + count + 2)  # each run begins with one more request
+    yield Sample("processor time", 1e6 * seconds / count, "CPU µs")
+
+
+def trip(work: Work) -> Iterator[Sample]:
+    """A trip is a new LocalCluster, one record that confluent-kafka produces and reads in a group with default
+    settings, and the end of the cluster. A program makes 8 trips without a pause, so the start of the spare cluster and
+    the removal of the old one compete with the test. The first trip includes importing Klamm. About 0.15 s of each trip
+    are fixed waits in librdkafka. The clusters have as many controllers as brokers, and are made with and without
+    `testing=True`."""
+    for brokers, size in ((1, "1 broker"), (3, "3 brokers")):
+        for kind in ("plain", "testing"):
+            first, *later = loads.run(loads.program("trip", brokers, kind, max(2, work.times(8)), python=work.python))
+            yield Sample(f"{size}, {kind}: first", first, "s")
+            yield Sample(f"{size}, {kind}: from the second on", mean(later), "s")

@@ -1,0 +1,71 @@
+"""All rows, in the order in which they run, and names for sets of them.
+
+A row belongs here only if a page quotes it, or if it checks that a change has not made Klamm slower.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from benchmarks.row import Row
+from benchmarks.rows import costs, latency, queues, recovery, registry, scaling, throughput, tools
+
+_warm = partial(Row, warm=True)
+_klamm_only = partial(Row, klamm_only=True)
+
+# Rows with the same number of brokers share a cluster. So the rows that need a new cluster come first, and the rows
+# that kill nodes come last.
+COMPARISON: Final = (
+    Row("start", "start a new cluster", recovery.start, 3),
+    Row("memory", "memory of three nodes", costs.memory, 3),
+    _warm("consumer-tool", "kafka-consumer-perf-test", tools.consumer, 3),
+    _warm("producer-tool", "kafka-producer-perf-test", tools.producer, 3),
+    _warm("latency-tool", "kafka-e2e-latency", tools.latency, 3),
+    _warm("produce", "produce large batches, one broker", throughput.produce, 1),
+    _warm("consume", "consume, one broker", throughput.consume, 1),
+    _warm("produce-replicated", "produce large batches", throughput.produce_replicated, 3),
+    _warm("latency", "latency at 1,000 records/s", latency.steady_latency, 3),
+    _warm("requests", "one-record requests", latency.one_record_requests, 1),
+    _warm("sdk", "Klamm's SDK against confluent-kafka", throughput.sdk, 1),
+    _warm("commit", "a transaction's commit, until its record is read", latency.commit_to_visible, 3),
+    _warm("transactions", "produce in transactions of 100 ms", throughput.transactions, 3),
+    _warm("produce-tls", "produce large batches over TLS", throughput.produce_over_tls, 3, over_tls=True),
+    _warm("consume-partitions", "consume, by partitions", throughput.consume_from_many_partitions, 1),
+    Row("leader-failover", "kill -9 of a leader", recovery.leader_failover, 3),
+    Row("controller-failover", "kill -9 of the active controller", recovery.controller_failover, 3),
+    Row("many-partitions", "create, fail over and restart 5,000 partitions", recovery.many_partitions, 3, alone=True),
+)
+SHARE: Final = (
+    Row("share-1", "a share group, one broker", queues.share_group, 1, warm=True, alone=True),
+    Row("share-3", "a share group, three brokers", queues.share_group, 3, warm=True, alone=True),
+)
+COSTS: Final = (
+    Row("request-cost", "processor time of a one-record request", costs.request_cost, 1, alone=True),
+    Row("producer-cost", "processor time for Kafka's producer tool", tools.producer_cost, 3, alone=True),
+    _klamm_only("trip", "what a cluster of its own costs a test", costs.trip, 0),
+)
+SCALING: Final = (
+    _klamm_only("workers", "a broker with one worker and with two", scaling.workers, 0),
+    _klamm_only("partitions", "the cost of up to 3,000 partitions", scaling.partitions, 0),
+    _klamm_only("clients", "the cost of up to 1,000 clients", scaling.clients, 0),
+    _klamm_only("groups", "the cost of up to 5,000 groups", scaling.groups, 0),
+    _klamm_only("brokers", "the cost of up to 24 brokers", scaling.brokers, 0),
+)
+ROWS: Final = (
+    *COMPARISON,
+    *SHARE,
+    _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
+    _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
+    _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
+    *COSTS,
+    *SCALING,
+)
+BY_KEY: Final = {row.key: row for row in ROWS}
+SETS: Final = {
+    "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk"),
+    **{
+        name: tuple(row.key for row in rows)
+        for name, rows in {"comparison": COMPARISON, "share": SHARE, "costs": COSTS, "scaling": SCALING}.items()
+    },
+}

@@ -1,0 +1,68 @@
+"""The ratios between sides, and which results may be published."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from benchmarks import pages, results
+from benchmarks.__main__ import parse_arguments
+from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult
+
+
+def test_samples_are_compared_within_their_round() -> None:
+    result = RowResult("", {}, "", figures={"it": {KLAMM: [200.0, 10.0, 3.0], BEFORE: [100.0, 5.0, 30.0]}})
+    assert result.ratios("it", BEFORE) == [2, 2, 0.1]
+    assert result.ratios("it", KAFKA) == []
+
+
+def test_after_a_failed_run_the_medians_are_compared() -> None:
+    result = RowResult("", {}, "", figures={"it": {KLAMM: [4.0, 6.0, 9.0], BEFORE: [3.0]}}, errors=["before: failed"])
+    assert result.ratios("it", BEFORE) == [2]
+
+
+@pytest.fixture
+def page(tmp_path: Path) -> Path:
+    """A copy of the published page and its samples."""
+    shutil.copy(pages.PERFORMANCE.with_suffix(".json"), tmp_path)
+    return Path(shutil.copy(pages.PERFORMANCE, tmp_path))
+
+
+def test_the_published_table_follows_from_the_published_samples(page: Path) -> None:
+    pages.write_performance(page, {})
+    assert page.read_text() == pages.PERFORMANCE.read_text()
+
+
+def test_a_row_that_is_measured_again_replaces_only_its_own_samples(page: Path) -> None:
+    published = results.load(page.with_suffix(".json"))
+    new = {"start": replace(published["start"], rounds=9)}
+    pages.write_performance(page, new)
+    assert results.load(page.with_suffix(".json")) == published | new
+
+
+def test_a_page_needs_all_rows_from_one_machine_and_build(page: Path) -> None:
+    published = results.load(page.with_suffix(".json"))
+    older_build = replace(published["start"], measured="2000-01-01", environment={"Klamm": "older"})
+    with pytest.raises(pages.IncompleteError, match=r": start memory$"):
+        pages.write_performance(page, {"start": older_build, "memory": replace(published["memory"], figures={})})
+    assert page.read_text() == pages.PERFORMANCE.read_text()
+    assert results.load(page.with_suffix(".json")) == published
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "no-such-row",
+        "trip --kafka",
+        "--publish --kafka",
+        "--publish --build compiled",
+        "--publish --kafka --build compiled --scale 0.5",
+        "--publish scaling --setting num.partitions=2",
+        "--publish workers",
+    ],
+)
+def test_arguments_that_do_not_fit_together_are_refused(words: str) -> None:
+    with pytest.raises(SystemExit):
+        parse_arguments(words.split())

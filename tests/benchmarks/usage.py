@@ -1,0 +1,51 @@
+"""The processor time and memory that processes use. Needs Linux."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+import psutil
+
+QUIET_SECONDS: Final = 0.5
+QUIET_PERCENT: Final = 10
+QUIET_WAIT_SECONDS_MAX: Final = 30.0
+
+
+class Memory(NamedTuple):
+    """The memory of several processes."""
+
+    rss_mb: float
+    """A shared page counts once for each process."""
+    pss_mb: float
+    """A shared page counts once. This is what the processes take from the machine."""
+
+
+def memory(pids: Iterable[int]) -> Memory:
+    """Returns the sum over these processes."""
+    found = [psutil.Process(pid).memory_full_info() for pid in pids]
+    return Memory(sum(each.rss for each in found) / 1e6, sum(each.pss for each in found) / 1e6)
+
+
+def processor_seconds(pids: Iterable[int]) -> float:
+    """Returns the user and system time of these processes. :raises OSError: one of them has ended."""
+    # This is the clock id that clock_getcpuclockid(3) returns. The times in /proc have steps of 10 ms.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def percent_of_core(pids: Sequence[int], action: Callable[[], object]) -> float:
+    """Returns how busy these processes are during an action."""
+    before, began = processor_seconds(pids), time.monotonic()
+    action()
+    return 100 * (processor_seconds(pids) - before) / (time.monotonic() - began)
+
+
+def wait_until_quiet(pids: Sequence[int]) -> None:
+    """Waits until these processes have finished their background work, such as deleting topics."""
+    deadline = time.monotonic() + QUIET_WAIT_SECONDS_MAX
+    while pids and percent_of_core(pids, lambda: time.sleep(QUIET_SECONDS)) > QUIET_PERCENT:
+        if time.monotonic() >= deadline:
+            print(f"A cluster is still busy after {QUIET_WAIT_SECONDS_MAX:g} s.", file=sys.stderr)
+            return
