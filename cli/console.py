@@ -111,7 +111,7 @@ def _serve(
         import uvicorn
 
         from ..console.app import make_app
-        from ..console.local_nodes import StandingNodes
+        from ..console.local_nodes import FolderNodes
         from ..console.records.contents import Contents
         from ..console.records.settings import ConsoleSettings, ConsoleSettingsError
         from ..console.visitors import Visitors
@@ -120,7 +120,7 @@ def _serve(
     settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
     if login:
         settings |= _without_user()
-    nodes = StandingNodes(folder) if folder is not None and exists(folder) else None
+    nodes = FolderNodes(folder) if folder is not None and exists(folder) else None
     try:
         contents = Contents(None if settings_file is None else ConsoleSettings.load(settings_file), registry)
     except ConsoleSettingsError as error:

@@ -49,14 +49,14 @@ class CommonArguments(SecurityArguments, total=False):
     """
     client_id: Annotated[str, _text("klamm")]
     """The name of the client for the brokers."""
-    request_timeout_ms: Annotated[int, _whole(30_000, least=1)]
+    request_timeout_ms: Annotated[int, _integer(30_000, least=1)]
     """How long to wait for the response to a request."""
 
 
 class _RecordClientArguments(CommonArguments, total=False):
-    retry_backoff_ms: Annotated[int, _whole(20)]
+    retry_backoff_ms: Annotated[int, _integer(20)]
     """The delay before a first retry."""
-    metadata_max_age_ms: Annotated[int, _whole(300_000)]
+    metadata_max_age_ms: Annotated[int, _integer(300_000)]
     """Metadata is updated after this time even without a reason."""
 
 
@@ -73,27 +73,27 @@ class ProducerArguments(_RecordClientArguments, total=False):
     """Who must acknowledge a record: all in-sync replicas ("all" or -1), the leader (1), or nobody (0)."""
     compression_type: Annotated[Compression, _one_of(None, Compression)]
     """How batches are compressed."""
-    retries: Annotated[int, _whole(_INT32_MAX)]
+    retries: Annotated[int, _integer(_INT32_MAX)]
     """How often a batch is sent again, within `delivery_timeout_ms`."""
-    batch_size: Annotated[int, _whole(16_384, most=REQUEST_SIZE_MAX)]
+    batch_size: Annotated[int, _integer(16_384, most=REQUEST_SIZE_MAX)]
     """A batch with this many bytes is sent without waiting for `linger_ms`."""
-    linger_ms: Annotated[int, _whole(0)]
+    linger_ms: Annotated[int, _integer(0)]
     """How long a batch waits for more records."""
-    buffer_memory: Annotated[int, _whole(33_554_432, least=1)]
+    buffer_memory: Annotated[int, _integer(33_554_432, least=1)]
     """Bytes for records that wait to be sent."""
-    max_block_ms: Annotated[int, _whole(60_000)]
+    max_block_ms: Annotated[int, _integer(60_000)]
     """How long `send` waits for metadata or free memory, and the calls for transactions for a response."""
-    max_request_size: Annotated[int, _whole(1_048_576, least=1)]
+    max_request_size: Annotated[int, _integer(1_048_576, least=1)]
     """The largest record, and the largest request, in bytes. A record must also fit into `buffer_memory`."""
-    delivery_timeout_ms: Annotated[int, _whole(120_000, least=1)]
+    delivery_timeout_ms: Annotated[int, _integer(120_000, least=1)]
     """A record that is not acknowledged after this time has failed."""
-    max_in_flight_requests_per_connection: Annotated[int, _whole(5, least=1)]
+    max_in_flight_requests_per_connection: Annotated[int, _integer(5, least=1)]
     """How many batches of a partition may wait for a response at the same time."""
     allow_auto_create_topics: Annotated[bool, _boolean(default=True)]
     """Whether the cluster may create a missing topic."""
     transactional_id: Annotated[str | None, _name()]
     """Allows transactions. A new producer with the same id takes over from the old one."""
-    transaction_timeout_ms: Annotated[int, _whole(60_000, least=1)]
+    transaction_timeout_ms: Annotated[int, _integer(60_000, least=1)]
     """The brokers abort a transaction that is open for longer."""
     enable_idempotence: Annotated[bool | None, Argument(None)]
     """Whether retries are prevented from writing a record twice. None: yes, unless other arguments exclude it."""
@@ -104,7 +104,7 @@ class _ReaderArguments(_RecordClientArguments, total=False):
     """Turns bytes into keys. None: they stay bytes."""
     value_deserializer: Annotated[Deserializer | DeserializerObject | None, _function()]
     """Turns bytes into values: a function, or a deserializer of confluent-kafka. None: they stay bytes."""
-    default_api_timeout_ms: Annotated[int, _whole(60_000, least=1)]
+    default_api_timeout_ms: Annotated[int, _integer(60_000, least=1)]
     """The timeout of calls that pass no `timeout_ms`."""
     consumer_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
     """Iteration ends if there is no record for this long."""
@@ -123,13 +123,13 @@ class ConsumerArguments(_ReaderArguments, total=False):
     """Whether offsets are committed automatically."""
     exclude_internal_topics: Annotated[bool, _boolean(default=True)]
     """Whether a pattern ignores internal topics."""
-    auto_commit_interval_ms: Annotated[int, _whole(5_000)]
+    auto_commit_interval_ms: Annotated[int, _integer(5_000)]
     """The time between two automatic commits."""
-    session_timeout_ms: Annotated[int, _whole(45_000, least=1)]
+    session_timeout_ms: Annotated[int, _integer(45_000, least=1)]
     """A member without heartbeats for this long is removed from the group."""
-    heartbeat_interval_ms: Annotated[int, _whole(3_000, least=1)]
+    heartbeat_interval_ms: Annotated[int, _integer(3_000, least=1)]
     """The time between two heartbeats."""
-    max_poll_interval_ms: Annotated[int, _whole(300_000, least=1)]
+    max_poll_interval_ms: Annotated[int, _integer(300_000, least=1)]
     """A member that does not call `poll` for this long leaves the group."""
     # The default of kafka-python. Java's is ["range", "cooperative-sticky"].
     partition_assignment_strategy: Annotated[
@@ -140,15 +140,15 @@ class ConsumerArguments(_ReaderArguments, total=False):
     """Where to start without a valid offset. "none" raises an error instead."""
     isolation_level: Annotated[IsolationLevel, _one_of("read_uncommitted", IsolationLevel)]
     """Whether records of open and aborted transactions are returned."""
-    max_poll_records: Annotated[int, _whole(500, least=1)]
+    max_poll_records: Annotated[int, _integer(500, least=1)]
     """The most records that one `poll` returns."""
-    fetch_min_bytes: Annotated[int, _whole(1)]
+    fetch_min_bytes: Annotated[int, _integer(1)]
     """A broker waits until it has this many bytes, or until `fetch_max_wait_ms` is over."""
-    fetch_max_wait_ms: Annotated[int, _whole(500)]
+    fetch_max_wait_ms: Annotated[int, _integer(500)]
     """How long a broker waits for `fetch_min_bytes`."""
-    fetch_max_bytes: Annotated[int, _whole(52_428_800, least=1)]
+    fetch_max_bytes: Annotated[int, _integer(52_428_800, least=1)]
     """The size of one response in bytes, and roughly how much the consumer keeps in memory."""
-    max_partition_fetch_bytes: Annotated[int, _whole(1_048_576, least=1)]
+    max_partition_fetch_bytes: Annotated[int, _integer(1_048_576, least=1)]
     """How many bytes a response may have for one partition."""
     check_crcs: Annotated[bool, _boolean(default=True)]
     """Whether to check batches for damage."""
@@ -159,7 +159,7 @@ class ShareConsumerArguments(_ReaderArguments, total=False):
 
     group_id: Annotated[str | None, _name()]
     """The share group. It is required."""
-    concurrency: Annotated[int | None, _optional(_whole(1, least=1))]
+    concurrency: Annotated[int | None, _optional(_integer(1, least=1))]
     """The most jobs in progress at a time, for a loop that hands them to threads or tasks. The loop waits for a free
     slot. None: each thread or task that polls has one job at a time.
     """
@@ -171,7 +171,7 @@ class ShareConsumerArguments(_ReaderArguments, total=False):
     """
     job_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
     """A job that takes longer is released, and counts as lost. The work itself is not interrupted."""
-    max_prefetch: Annotated[int, _whole(500)]
+    max_prefetch: Annotated[int, _integer(500)]
     """The most jobs that are prefetched, which happens only while jobs take a few milliseconds. 0: none."""
 
 
@@ -233,7 +233,7 @@ def _where(default: object, is_valid: Callable[[Any], bool], expected: str) -> A
     return Argument(default, check)
 
 
-def _whole(default: int, least: int = 0, most: int = _INT32_MAX) -> Argument:
+def _integer(default: int, least: int = 0, most: int = _INT32_MAX) -> Argument:
     def is_valid(value: object) -> bool:
         return isinstance(value, int) and not isinstance(value, bool) and least <= value <= most
 

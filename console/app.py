@@ -200,5 +200,5 @@ async def _cluster_error(request: Request, error: Exception) -> Response:
         return render(request, "error.html", 404, message=f"The cluster answered: {error}")
     if isinstance(error, REFUSALS):
         return render(request, "error.html", 403, message=f"The cluster answered: {error}")
-    problem = visit_of(request).desk.watcher.problem
+    problem = visit_of(request).workspace.watcher.problem
     return render(request, "error.html", 502, message=f"The cluster answered: {error}. {problem}")

@@ -26,7 +26,7 @@ _RESPONSE_S_MAX: Final = 0.5
 _START_S_MAX: Final = 600.0
 
 
-class StandingNodes(LocalNodes):
+class FolderNodes(LocalNodes):
     """The nodes of the cluster in a folder."""
 
     def __init__(self, folder: Path) -> None:

@@ -107,14 +107,14 @@ async def if_allowed(response: Awaitable[Item]) -> Item | None:
 Page = Callable[[Request], Awaitable[Response]]
 
 
-def hurried(page: Page) -> Page:
+def failing_fast(page: Page) -> Page:
     """Fails a slow page early while the cluster has a known problem, and names that problem."""
 
     @wraps(page)
     async def handle(request: Request) -> Response:
-        problem = visit_of(request).desk.watcher.problem
+        problem = visit_of(request).workspace.watcher.problem
         try:
-            async with asyncio.timeout(_HURRIED_S_MAX if problem else None):
+            async with asyncio.timeout(_FAIL_FAST_S if problem else None):
                 return await page(request)
         except TimeoutError:
             raise HTTPException(502, f"The cluster does not answer this now. {problem}") from None
@@ -122,7 +122,7 @@ def hurried(page: Page) -> Page:
     return handle
 
 
-_HURRIED_S_MAX: Final = 2.0
+_FAIL_FAST_S: Final = 2.0
 OFFSETS_MS_MAX: Final = 1_500
 """How long pages wait for offsets. A slower leader may hang, or lack the replicas to know them."""
 ROWS_MAX: Final = 100

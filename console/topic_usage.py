@@ -82,8 +82,8 @@ async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, 
     sizes: Counter[str] = Counter()
     for partition, size in largest.items():
         sizes[partition.topic] += size
-    whole = (topic for topic in topics if all(name_of(each) in largest for each in topic.partitions))
-    return {topic.name: sizes[topic.name] for topic in whole}
+    known = (topic for topic in topics if all(name_of(each) in largest for each in topic.partitions))
+    return {topic.name: sizes[topic.name] for topic in known}
 
 
 async def readers_of(admin: AsyncAdmin) -> Readers:

@@ -59,7 +59,7 @@ class Notice(NamedTuple):
     is_error: bool = False
 
 
-class Desk:
+class Workspace:
     """The state that all visitors with the same rights share: the cluster connection, its history, and the load."""
 
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
@@ -97,8 +97,8 @@ class Desk:
 class Visit:
     """One browser."""
 
-    def __init__(self, desk: Desk, user: str = "") -> None:
-        self.desk: Final = desk
+    def __init__(self, workspace: Workspace, user: str = "") -> None:
+        self.workspace: Final = workspace
         self.user: Final = user  # empty: whoever started the console
         self.form_token: Final = secrets.token_urlsafe(24)
         self.notice = Notice("")  # shown once, on the next page
@@ -135,7 +135,7 @@ class Visit:
         return 0.0 if self._requests else time.monotonic() - self._used_s
 
     def admin(self) -> AsyncAdmin:
-        return self.desk.admin()
+        return self.workspace.admin()
 
     def take_notice(self) -> Notice:
         notice, self.notice = self.notice, Notice("")
@@ -160,7 +160,7 @@ class Visitors:
         self._tickets: set[str] = set()
         self._rate_limit = LoginRateLimit()
         self._settings = settings
-        self._own = Desk(settings, nodes, self._contents)  # of whoever started the console
+        self._own = Workspace(settings, nodes, self._contents)  # of whoever started the console
         self._visits: dict[str, Visit] = {}
 
     async def find(self, cookie: str) -> Visit | None:
@@ -200,16 +200,16 @@ class Visitors:
             raise TooManyLoginsError("Too many logins have failed. Try again in a minute.")
         settings = {**self._settings, "sasl_plain_username": user, "sasl_plain_password": password}
         contents = self._contents.for_user(user, password)
-        desk = Desk(settings, None, contents)  # a user of the cluster may not kill its nodes
+        workspace = Workspace(settings, None, contents)  # a user of the cluster may not kill its nodes
         try:
-            await desk.admin().check_connection()
+            await workspace.admin().check_connection()
         except BaseException as error:
             if isinstance(error, KafkaError):
                 logger.warning("console_login_failed user=%r address=%r", attempt.user, address)
-            await desk.close()
+            await workspace.close()
             raise
         self._rate_limit.succeeded(attempt)
-        return await self._enter(Visit(desk, user))
+        return await self._enter(Visit(workspace, user))
 
     async def _enter(self, visit: Visit) -> Visit:
         for old in tuple(self._visits.values()):
@@ -219,7 +219,7 @@ class Visitors:
             counts = Counter(each.user for each in (*self._visits.values(), visit))
             await self.leave(max((counts[each.user], each.idle_s, each.cookie) for each in self._visits.values())[2])
         self._visits[visit.cookie] = visit
-        visit.desk.begin()
+        visit.workspace.begin()
         return visit
 
     async def leave(self, cookie: str) -> None:
@@ -227,8 +227,8 @@ class Visitors:
         visit = self._visits.pop(cookie, None)
         if visit is not None:
             visit.end()
-            if visit.desk is not self._own:
-                await visit.desk.close()
+            if visit.workspace is not self._own:
+                await visit.workspace.close()
 
     async def close(self) -> None:
         for cookie in tuple(self._visits):

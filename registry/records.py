@@ -75,7 +75,7 @@ class Key(NamedTuple):
     topic: str | None = None
 
 
-class OddRecordError(ValueError):
+class UnreadableRecordError(ValueError):
     """A record is not in the format that the module docstring describes."""
 
 
@@ -100,7 +100,7 @@ def encode(change: Change, seq: int, node: int, topic: str) -> tuple[bytes, byte
 
 
 def decode_key(data: bytes | None) -> Key:
-    """:raises OddRecordError: also for a key type that is not known"""
+    """:raises UnreadableRecordError: also for a key type that is not known"""
     try:
         key = _parse(data or b"")
         key_type = _KEY_TYPES[key["keytype"]]
@@ -114,7 +114,7 @@ def decode_key(data: bytes | None) -> Key:
             item = Item(key_type, qualify(key.get("subject") or ""))
         return _make(Key, (item, key.get("seq"), _typed(key.get("node") or 0, int), key.get("topic")))
     except _MALFORMED as error:
-        raise OddRecordError(f"its key cannot be read: {error!r}") from None
+        raise UnreadableRecordError(f"its key cannot be read: {error!r}") from None
 
 
 def decode_value(item: Item, data: bytes, timestamp_ms: int) -> tuple[Any, tuple[Item, ...]]:
@@ -122,7 +122,7 @@ def decode_value(item: Item, data: bytes, timestamp_ms: int) -> tuple[Any, tuple
 
     The value is a `Version`, the settings, the mode, GUIDs by id, or the highest version that is soft-deleted.
 
-    :raises OddRecordError: the value does not fit the key
+    :raises UnreadableRecordError: the value does not fit the key
     """
     try:
         value = _parse(data)
@@ -130,7 +130,7 @@ def decode_value(item: Item, data: bytes, timestamp_ms: int) -> tuple[Any, tuple
         removes = tuple(Item(_KEY_TYPES[a], _typed(b, str), _typed(c, int)) for a, b, c in listed) if listed else ()
         return _version(item, value, timestamp_ms) if item.type is _SCHEMA else _value_of(item, value), removes
     except _MALFORMED as error:
-        raise OddRecordError(f"its value cannot be read: {error!r}") from None
+        raise UnreadableRecordError(f"its value cannot be read: {error!r}") from None
 
 
 _MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from .log import LogRecord
-from .records import CLEANUP_HEADERS, Item, Key, KeyType, OddRecordError, decode_key, decode_value
+from .records import CLEANUP_HEADERS, Item, Key, KeyType, UnreadableRecordError, decode_key, decode_value
 from .state import State
 
 logger = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ class Replay:
             else:
                 self._change(key.item, record.key, record.value, record)
                 return key.node
-        except OddRecordError as error:
+        except UnreadableRecordError as error:
             self._counters["odd_records"] += 1
             logger.warning("registry_record_skipped offset=%d reason=%s", record.offset, error)
         return None

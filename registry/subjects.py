@@ -38,8 +38,8 @@ def qualify(subject: str, context: str = DEFAULT_CONTEXT) -> str:
     """
     if context == DEFAULT_CONTEXT and not subject.startswith(":."):
         return subject
-    whole = subject if subject.startswith(":.") else join(context, subject)
-    return join(*split(_DEFAULT_PREFIXES.sub("", whole)))
+    qualified = subject if subject.startswith(":.") else join(context, subject)
+    return join(*split(_DEFAULT_PREFIXES.sub("", qualified)))
 
 
 def context_named(name: str) -> str:

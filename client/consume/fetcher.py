@@ -115,12 +115,12 @@ class Fetcher:
                     position.fetching = None  # a late response is recognized by its generation
                     position.generation += 1
                 topic = self._cluster.cache.topic(topic_partition.topic)
-                made_anew = topic is not None and position.is_of_another(topic.topic_id)
-                if made_anew and position.is_read_out:
+                is_recreated = topic is not None and position.is_of_recreated_topic(topic.topic_id)
+                if is_recreated and position.is_drained:
                     self._on_topic_recreated(position)
                 if position.reset is not None and position.error is None:
                     to_reset[topic_partition] = position.reset
-                if not position.wants_data or room <= 0 or made_anew:
+                if not position.wants_data or room <= 0 or is_recreated:
                     continue
                 if leader is None:
                     leaderless = True

@@ -185,12 +185,12 @@ class PartitionPosition:
         self.sent_offset = sent_offset
         self.awaits_committed = True
 
-    def is_of_another(self, topic_id: UUID) -> bool:
+    def is_of_recreated_topic(self, topic_id: UUID) -> bool:
         """True if the next fetch would read from another topic with the same name."""
         return self.topic_id not in (None, topic_id)
 
     @property
-    def is_read_out(self) -> bool:
+    def is_drained(self) -> bool:
         """True if all fetched records have been returned, and more data should be fetched."""
         return self.wants_data and not self._chunks and not self.is_held
 

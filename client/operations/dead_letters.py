@@ -124,7 +124,7 @@ def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:
 def job_of(
     letter: DeadLetter, partitions: Collection[TopicPartition], originals: Originals, *, from_source: bool
 ) -> ConsumerRecord:
-    """Returns the record whose key, value and headers are to be written again.
+    """Returns the record whose key, value and headers must be written again.
 
     :param partitions: those that the group reads. A forged dead letter must not get records into other topics
     :raises LostJobError: there is none

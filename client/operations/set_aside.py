@@ -161,7 +161,7 @@ def _intact_batches(
         if may_be_batch and not is_at_end and (header is None or at + header.size_bytes > len(data)):
             more = _read_at_least(read, position, 1 if header is None else at + header.size_bytes - len(data))
             data, at, position, is_at_end = data[at:] + more, 0, position + len(more), not more
-        elif may_be_batch and header is not None and _is_whole(data, at):
+        elif may_be_batch and header is not None and _is_complete(data, at):
             yield header, data[at : at + header.size_bytes]
             at += header.size_bytes
         else:
@@ -187,7 +187,7 @@ def _is_plausible(header: RecordBatchHeader, base_offset: int) -> bool:
     )
 
 
-def _is_whole(data: bytes, position: int) -> bool:
+def _is_complete(data: bytes, position: int) -> bool:
     try:
         check_batch(data, position)
     except KafkaError:

@@ -188,7 +188,7 @@ class PartitionQueue:
             and (batch.maybe_appended or batch in self.in_flight)
         )
 
-    def given_up_as_written(self, batch: ProducerBatch) -> None:
+    def assume_written(self, batch: ProducerBatch) -> None:
         """Stops waiting for a response. The batch `is_written`, so it does not leave a gap."""
         self._remove(batch)
 

@@ -487,7 +487,7 @@ class Sender:
             ]
             for queue, batch in expired:
                 if queue.is_written(batch):
-                    queue.given_up_as_written(batch)
+                    queue.assume_written(batch)
                     self._accumulator.release(queue, batch)
                     self._completed.append(partial(batch.succeed, -1, -1))
                 else:

@@ -17,7 +17,7 @@ from ...client.operations.lag import PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...proto.errors import GroupIdNotFoundError
-from ..site import OFFSETS_MS_MAX, change, hurried, render, root_of, rows_of, text_of, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
 
 
 async def listing(request: Request) -> Response:
@@ -75,7 +75,7 @@ async def group_page(request: Request) -> Response:
         reset = parse_reset(request.query_params)
     except ValueError as refused:
         error = str(refused)
-    without_leader = await visit_of(request).desk.watcher.without_leader()
+    without_leader = await visit_of(request).workspace.watcher.without_leader()
     committed = await admin.list_consumer_group_offsets(group_id)
     if not committed and (group is None or group.state == DEAD):
         raise HTTPException(404, f"There is no group {group_id}.")
@@ -122,8 +122,8 @@ async def _delete(request: Request, form: FormData) -> str:
 
 _GROUP = "/groups/{group:path}"  # a name may have slashes
 ROUTES = [
-    Route("/groups", hurried(listing)),
-    Route(_GROUP, hurried(group_page)),
+    Route("/groups", failing_fast(listing)),
+    Route(_GROUP, failing_fast(group_page)),
     Route(f"{_GROUP}/offsets", change(_reset), methods=["POST"]),
     Route(f"{_GROUP}/delete", change(_delete), methods=["POST"]),
 ]

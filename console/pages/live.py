@@ -13,7 +13,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from ..local_nodes import StandingNodes
+from ..local_nodes import FolderNodes
 from ..site import change, render, text_of, visit_of
 from ..watch.watcher import Moment
 
@@ -21,16 +21,18 @@ _EVENTS_SHOWN: Final = 200
 
 
 async def page(request: Request) -> Response:
-    desk = visit_of(request).desk
-    return render(request, "live.html", can_break=isinstance(desk.nodes, StandingNodes), load=desk.load.is_running)
+    workspace = visit_of(request).workspace
+    return render(
+        request, "live.html", can_break=isinstance(workspace.nodes, FolderNodes), load=workspace.load.is_running
+    )
 
 
 async def stream(request: Request) -> Response:
     """Server-sent events: the newest view, and the moments that the page does not have yet."""
-    desk = visit_of(request).desk
+    workspace = visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
-        watcher, last = desk.watcher, 0
+        watcher, last = workspace.watcher, 0
         async for _ in watcher.changes():
             new = [moment for moment in watcher.moments if moment.number > last][-_EVENTS_SHOWN:]
             last = new[-1].number if new else last
@@ -38,8 +40,8 @@ async def stream(request: Request) -> Response:
                 "view": None if watcher.view is None else watcher.view.to_json(),
                 "problem": watcher.problem,
                 "moments": [_summary(moment) for moment in new],
-                "load": desk.load.to_json(),
-                "processes": dict(desk.nodes.processes()) if desk.nodes is not None else {},
+                "load": workspace.load.to_json(),
+                "processes": dict(workspace.nodes.processes()) if workspace.nodes is not None else {},
             }
             yield f"data: {json.dumps(message)}\n\n"
 
@@ -56,20 +58,20 @@ def _summary(moment: Moment) -> dict[str, Any]:
 
 async def moment(request: Request) -> Response:
     """The cluster as it was right after some events."""
-    found = visit_of(request).desk.watcher.moment(int(request.path_params["number"]))
+    found = visit_of(request).workspace.watcher.moment(int(request.path_params["number"]))
     return JSONResponse(None if found is None else found.view.to_json(), 404 if found is None else 200)
 
 
 async def _act(request: Request, form: FormData) -> str:
-    nodes = visit_of(request).desk.nodes
-    if not isinstance(nodes, StandingNodes):
+    nodes = visit_of(request).workspace.nodes
+    if not isinstance(nodes, FolderNodes):
         raise ValueError("only nodes that `klamm up` has started on this machine can be killed or paused here")
     node, action = text_of(form, "node"), text_of(form, "action")
     return await asyncio.to_thread(nodes.act, action, node)
 
 
 async def _load(request: Request, form: FormData) -> str:
-    load = visit_of(request).desk.load
+    load = visit_of(request).workspace.load
     if text_of(form, "load") == "start":
         await load.start()
         return f"A producer writes to the topic {load.topic}, and a consumer reads from it."

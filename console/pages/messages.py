@@ -60,7 +60,7 @@ async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
     """
     visit = visit_of(request)
     (topic,) = await visit.admin().describe_topics([name])
-    led = {(name, each.partition) for each in topic.partitions} - await visit.desk.watcher.without_leader()
+    led = {(name, each.partition) for each in topic.partitions} - await visit.workspace.watcher.without_leader()
     ends = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
     return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in ends)
 
@@ -69,10 +69,10 @@ async def page(request: Request) -> Response:
     topic, scanned, error = request.path_params["topic"], Scanned(), ""
     unreadable = await unreadable_partitions(request, topic)
     records: list[ShownRecord] = []
-    query, desk = Query(topic), visit_of(request).desk
+    query, workspace = Query(topic), visit_of(request).workspace
     try:
         query = replace(_query(topic, request.query_params, _SHOWN_MAX), without=unreadable)
-        records = [record async for record in search(desk.settings, query, scanned, desk.contents)]
+        records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
     except (KafkaError, ValueError) as refused:
         error = str(refused)
     records.sort(key=lambda record: (record.timestamp, record.offset), reverse=query.start == "newest")
@@ -85,8 +85,8 @@ async def page(request: Request) -> Response:
         records=records[: query.limit],
         scanned=scanned,
         error=error,
-        hides=desk.contents.hides_in(topic),
-        encodes=desk.contents.encodes_in(topic),
+        hides=workspace.contents.hides_in(topic),
+        encodes=workspace.contents.encodes_in(topic),
         time=time_text,
     )
 
@@ -110,12 +110,12 @@ async def _checked_query(request: Request, given: Mapping[str, str], limit_max: 
 
 async def live(request: Request) -> Response:
     """Server-sent events, one for each new record."""
-    query, desk = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).desk
+    query, workspace = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
         yield ": connected\n\n"
         with suppress(KafkaError):  # the browser reconnects, and gets the error then
-            async for record in tail(desk.settings, query, desk.contents):
+            async for record in tail(workspace.settings, query, workspace.contents):
                 event = {"time": time_text(record.timestamp), **asdict(record)}
                 yield f"data: {json.dumps(event)}\n\n"
 
@@ -124,13 +124,13 @@ async def live(request: Request) -> Response:
 
 async def export(request: Request) -> Response:
     """The records that a search finds, as a file. If any may be missing, its last line says why."""
-    kind, desk = request.path_params["kind"], visit_of(request).desk
+    kind, workspace = request.path_params["kind"], visit_of(request).workspace
     query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
 
     async def found() -> AsyncIterator[ShownRecord | str]:
         scanned = Scanned()
         try:
-            async for record in search(desk.settings, query, scanned, desk.contents):
+            async for record in search(workspace.settings, query, scanned, workspace.contents):
                 yield record
         except (KafkaError, ValueError) as error:
             yield str(error)
@@ -182,7 +182,7 @@ async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes
     if "as_text" in form or (part == "key" and not text):
         return text.encode(), ""
     try:
-        return await visit_of(request).desk.contents.encode(request.path_params["topic"], part, text, message)
+        return await visit_of(request).workspace.contents.encode(request.path_params["topic"], part, text, message)
     except (RegistryError, OSError) as error:
         raise ValueError(f"the schema of the {part} is not known: {error}. You can write the text as it is") from None
 
@@ -190,7 +190,7 @@ async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes
 async def _send(request: Request, form: FormData) -> str:
     partition = str(form.get("partition", "")).strip()
     (key, _), (value, schema) = await _bytes_of(request, form, "key"), await _bytes_of(request, form, "value")
-    async with AsyncProducer(**visit_of(request).desk.settings) as producer:
+    async with AsyncProducer(**visit_of(request).workspace.settings) as producer:
         written = await producer.send_and_wait(
             request.path_params["topic"], value, key or None, partition=int(partition) if partition else None
         )

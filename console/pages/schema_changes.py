@@ -69,7 +69,7 @@ async def try_version(request: Request) -> Response:
 async def _try(request: Request, draft: _Draft) -> dict[str, Any]:
     registry = registry_of(request)
     imports = await registry.ask(get_imports, draft.references, context_of(draft.subject))
-    forms = await visit_of(request).desk.contents.sandbox.check(Schema(draft.type, draft.text, imports))
+    forms = await visit_of(request).workspace.contents.sandbox.check(Schema(draft.type, draft.text, imports))
     try:
         latest = await registry.ask(get_version, draft.subject)
     except RegistryError as error:

@@ -44,7 +44,7 @@ class Comparison(NamedTuple):
 
 def registry_of(request: Request) -> RegistryAccess:
     """:raises HTTPException: the visitor has none"""
-    registry = visit_of(request).desk.contents.registry
+    registry = visit_of(request).workspace.contents.registry
     if registry is None:
         raise HTTPException(404, "The console knows no schema registry that you can use.")
     return registry
@@ -60,7 +60,7 @@ async def compare(request: Request, new: Schema, old: Schema, *, lenient: bool) 
     lines = await asyncio.to_thread(lambda: diff_lines(text_of_schema(old), text_of_schema(new)))
     if new.type is not old.type:
         return Comparison(lines, {}, f"The format changes from {old.type} to {new.type}. Neither reads the other.")
-    sandbox = visit_of(request).desk.contents.sandbox
+    sandbox = visit_of(request).workspace.contents.sandbox
     try:
         return Comparison(lines, {each: await sandbox.compare(new, old, each, lenient=lenient) for each in Direction})
     except (InvalidSchemaError, OSError) as error:
@@ -69,7 +69,7 @@ async def compare(request: Request, new: Schema, old: Schema, *, lenient: bool) 
 
 async def of_topic(request: Request, topic: str) -> list[str] | str | None:
     """The subjects of a topic, or why they are not known. None without a registry."""
-    if (registry := visit_of(request).desk.contents.registry) is None:
+    if (registry := visit_of(request).workspace.contents.registry) is None:
         return None
     try:
         async with asyncio.timeout(DETAILS_S_MAX):
@@ -79,7 +79,7 @@ async def of_topic(request: Request, topic: str) -> list[str] | str | None:
 
 
 async def listing(request: Request) -> Response:
-    contents, given = visit_of(request).desk.contents, request.query_params
+    contents, given = visit_of(request).workspace.contents, request.query_params
     if contents.registry is None:
         return render(request, "no_registry.html", decodes=contents.decodes_by_id)
     wanted, context = given.get("name", ""), given.get("context", "")

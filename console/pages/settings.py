@@ -13,7 +13,7 @@ from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType
 from ..shown_settings import entered_value
-from ..site import change, hurried, render, rows_of, text_of, visit_of
+from ..site import change, failing_fast, render, rows_of, text_of, visit_of
 
 
 class _Kind(NamedTuple):
@@ -85,7 +85,7 @@ async def _configure(request: Request, form: FormData) -> str:
 
 
 ROUTES = [
-    Route("/settings", hurried(listing)),
-    Route("/settings/{kind}", hurried(settings_page)),
+    Route("/settings", failing_fast(listing)),
+    Route("/settings/{kind}", failing_fast(settings_page)),
     Route("/settings/{kind}/set", change(_configure), methods=["POST"]),
 ]

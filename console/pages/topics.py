@@ -62,12 +62,12 @@ async def counts(request: Request) -> Response:
 
 def _reported(request: Request) -> ProblemList:
     """Returns what the nodes reported at the last poll, so that the page does not wait for controllers."""
-    view = visit_of(request).desk.watcher.view
+    view = visit_of(request).workspace.watcher.view
     return ProblemList() if view is None else view.reported
 
 
 def _state(request: Request, topic: TopicInfo) -> str:
-    view = visit_of(request).desk.watcher.view
+    view = visit_of(request).workspace.watcher.view
     return topic_state(topic, () if view is None else view.full_brokers, _reported(request))
 
 
@@ -109,12 +109,12 @@ async def topic_page(request: Request) -> Response:
 
 
 async def verify_page(request: Request) -> Response:
-    verifier, name = visit_of(request).desk.verifier, request.path_params["topic"]
+    verifier, name = visit_of(request).workspace.verifier, request.path_params["topic"]
     return render(request, "verify.html", name=name, verifier=verifier if verifier.topic == name else None)
 
 
 async def _verify(request: Request, _: FormData) -> str:
-    visit_of(request).desk.verifier.start(request.path_params["topic"])
+    visit_of(request).workspace.verifier.start(request.path_params["topic"])
     return ""
 
 

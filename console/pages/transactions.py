@@ -13,7 +13,7 @@ from starlette.routing import Route
 from ...client.operations.transactions import hanging_transaction, records_waiting, state_of
 from ...proto.errors import KafkaError, TransactionalIdNotFoundError
 from ...proto.identifiers import TopicPartition
-from ..site import change, hurried, if_allowed, number_of, render, rows_of, text_of, visit_of
+from ..site import change, failing_fast, if_allowed, number_of, render, rows_of, text_of, visit_of
 
 _NOT_OPEN = ("Empty", "CompleteCommit", "CompleteAbort", "Dead")
 
@@ -63,7 +63,7 @@ async def _abort_hanging(request: Request, form: FormData) -> str:
 
 
 ROUTES = [
-    Route("/transactions", hurried(listing)),
+    Route("/transactions", failing_fast(listing)),
     Route("/transactions/abort", change(_abort), methods=["POST"]),
     Route("/transactions/abort-hanging", change(_abort_hanging), methods=["POST"]),
 ]

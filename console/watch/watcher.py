@@ -83,7 +83,7 @@ class Watcher:
         self._nodes = nodes or LocalNodes()
         self._visited_s = 0.0
         self._seen = asyncio.Condition()
-        self._whole: ClusterView | None = None
+        self._full_view: ClusterView | None = None
         self._described: tuple[PartitionInfo, ...] = ()  # without those of internal topics
         self._partitions: tuple[PartitionView, ...] = ()  # the same ones
         self._end_offset = -1  # of the metadata that `_partitions` come from
@@ -122,9 +122,9 @@ class Watcher:
 
     def _take_processes(self) -> None:
         """Reports a failed node at once, without waiting for the consequences in the metadata."""
-        if self._whole is not None and self.view is not None:
+        if self._full_view is not None and self.view is not None:
             processes = self._nodes.processes()
-            self._take(_Seen(_with_processes(self._whole, processes), _with_processes(self.view, processes)))
+            self._take(_Seen(_with_processes(self._full_view, processes), _with_processes(self.view, processes)))
 
     async def without_leader(self) -> Set[Name]:
         """The partitions that have no leader now, so that nobody can say where their logs end.
@@ -139,10 +139,10 @@ class Watcher:
         return next((moment for moment in self.moments if moment.number == number), None)
 
     def _take(self, seen: _Seen) -> None:
-        if self._whole is not None and (events := events_between(self._whole, seen.whole)):
+        if self._full_view is not None and (events := events_between(self._full_view, seen.full)):
             last = self.moments[-1].number if self.moments else 0
             self.moments.append(Moment(last + 1, seen.shown, tuple(events)))
-        self._whole, self.view = seen.whole, seen.shown
+        self._full_view, self.view = seen.full, seen.shown
 
     async def _look(self) -> _Seen:
         cluster = await self._metadata(self._nodes.processes())
@@ -154,7 +154,7 @@ class Watcher:
         replicas = {} if left_out else await self._nodes.replicas()
         processes = self._nodes.processes()  # again, or a node could be fenced before it is seen to be down
         leads = Counter(partition.leader for partition in self._partitions)
-        whole = ClusterView(
+        full = ClusterView(
             time_ms=round(time.time() * 1000),
             controller_id=cluster.controller_id,
             controller_epoch=0 if cluster.quorum is None else cluster.quorum.controller_epoch,
@@ -180,15 +180,15 @@ class Watcher:
             replace(_with_offsets(each, high_watermarks, replicas), faults=faults.get((each.topic, each.partition), {}))
             for each in shown
         )
-        found = outages(cluster, self._described, whole.controllers, whole.combined)
-        return _Seen(whole, replace(whole, partitions=partitions, left_out=left_out, reported=cluster.problems), found)
+        found = outages(cluster, self._described, full.controllers, full.combined)
+        return _Seen(full, replace(full, partitions=partitions, left_out=left_out, reported=cluster.problems), found)
 
     def _last_known(self, cluster: ClusterInfo) -> ProblemList:
-        if self._whole is None:
+        if self._full_view is None:
             return cluster.problems
         silent = {*cluster.problems.unheard_brokers, *(each.broker_id for each in cluster.brokers if each.fenced)}
         return with_last_known(
-            self._whole.reported, cluster.problems, lambda node: cluster.controller_id is None or node in silent
+            self._full_view.reported, cluster.problems, lambda node: cluster.controller_id is None or node in silent
         )
 
     async def _metadata(self, processes: Mapping[str, str]) -> ClusterInfo:
@@ -211,7 +211,7 @@ class Watcher:
 
         The broker is None if any may answer.
         """
-        known = () if self._whole is None else self._whole.brokers
+        known = () if self._full_view is None else self._full_view.brokers
         usable = [each for each in known if processes.get(f"broker-{each.broker_id}", "running") == "running"]
         found: tuple[int | None, ClusterInfo] | None = None
         for broker in sorted(usable, key=lambda each: (each.fenced, each.broker_id != self._source)):
@@ -235,7 +235,7 @@ class Watcher:
 class _Seen(NamedTuple):
     """One look at the cluster: all partitions, and those that are shown, with their offsets."""
 
-    whole: ClusterView
+    full: ClusterView
     shown: ClusterView
     outages: Sequence[str] = ()
 

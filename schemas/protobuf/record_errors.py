@@ -35,9 +35,9 @@ def from_json(descriptor: Any, value: Any) -> Any:
 
 def why_unreadable(descriptor: Any, data: bytes, path: str, depth: int = 0) -> str:
     """For bytes that the library could not parse."""
-    for number, whole, content in split_fields(data):
+    for number, field_bytes, content in split_fields(data):
         try:
-            new_message(descriptor).MergeFromString(whole)
+            new_message(descriptor).MergeFromString(field_bytes)
         except (DecodeError, UnicodeError):
             field = descriptor.fields_by_number.get(number)
             if field is None:

@@ -15,7 +15,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import sample
 from klamm.client import Admin, NewTopic
-from klamm.console.local_nodes import StandingNodes
+from klamm.console.local_nodes import FolderNodes
 from klamm.console.visitors import Visitors
 from klamm.console.watch.view import ClusterView
 from klamm.console.watch.watcher import Moment, Watcher
@@ -75,7 +75,7 @@ def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> None:
         leader = admin.describe_topics(["letters"])[0].partitions[0].leader
 
     async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": servers}, StandingNodes(cluster.layout.folder), with_login=False)
+        visitors = Visitors({"bootstrap_servers": servers}, FolderNodes(cluster.layout.folder), with_login=False)
         async with browser(visitors) as client:
             await client.get(f"/?token={visitors.token}")
             watcher = visitors._own.watcher

@@ -24,6 +24,7 @@ from ...network.coordinator import CoordinatorClient
 from ...strategies.assignors import Assignor
 from ...structs import ConsumerGroupMetadata
 from .member_state import (
+    ComputeAssignment,
     Instructions,
     JoinResult,
     MemberState,
@@ -32,7 +33,6 @@ from .member_state import (
     SendJoin,
     SendLeave,
     SendSync,
-    ShareOut,
     WakeUser,
 )
 from .offsets import CommitDuringRebalanceError
@@ -221,8 +221,8 @@ class GroupMember:
             match instruction:
                 case SendJoin():
                     self._start(self._join(instruction))
-                case ShareOut():
-                    self._start(self._share_out(instruction))
+                case ComputeAssignment():
+                    self._start(self._compute_assignment(instruction))
                 case SendSync():
                     self._start(self._sync(instruction))
                 case SendHeartbeat():
@@ -289,7 +289,7 @@ class GroupMember:
             for assignor in config.partition_assignment_strategy:
                 try:
                     metadata = self._subscription(assignor).encode()
-                except Exception as error:  # as in `_share_out`, poll() raises it
+                except Exception as error:  # as in `_compute_assignment`, poll() raises it
                     raise KafkaError(f"the assignor {assignor.name!r} failed: {error!r}") from error
                 request.protocols.append(pb.GroupProtocol(name=assignor.name, metadata=metadata))
             timeout_ms = config.max_poll_interval_ms + _JOIN_MARGIN_MS
@@ -373,18 +373,18 @@ class GroupMember:
 
     # --- the leader's part ----------------------------------------------------------------------------------------
 
-    async def _share_out(self, instruction: ShareOut) -> None:
+    async def _compute_assignment(self, instruction: ComputeAssignment) -> None:
         try:
             assignor = self._topics.assignor(instruction.protocol_name)
-            assignments = await self._topics.share_out(instruction.members, assignor, skip=instruction.skip)
+            assignments = await self._topics.compute_assignment(instruction.members, assignor, skip=instruction.skip)
         except KafkaError as error:
-            self._act(self._machine.share_out_failed(instruction.attempt, error))
+            self._act(self._machine.assignment_failed(instruction.attempt, error))
         except Exception as error:  # noqa: BLE001  # a user's assignor can raise anything; poll() raises it again
             failure = KafkaError(f"the assignor {instruction.protocol_name!r} failed: {error!r}")
             failure.__cause__ = error
-            self._act(self._machine.share_out_failed(instruction.attempt, failure))
+            self._act(self._machine.assignment_failed(instruction.attempt, failure))
         else:
-            self._act(self._machine.shared_out(instruction.attempt, assignments))
+            self._act(self._machine.assignment_computed(instruction.attempt, assignments))
 
     # --- topics ---------------------------------------------------------------------------------------------------
 

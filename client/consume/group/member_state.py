@@ -65,8 +65,8 @@ class SendJoin:
 
 
 @dataclass(frozen=True, slots=True)
-class ShareOut:
-    """For the group leader: compute the assignment and call `shared_out`. With `skip`, only remember who leads
+class ComputeAssignment:
+    """For the group leader: compute the assignment and call `assignment_computed`. With `skip`, only remember who leads
     (KIP-814).
     """
 
@@ -102,7 +102,7 @@ class WakeUser:
     """poll() has something to do: revoke partitions, take over an assignment, or raise an error."""
 
 
-Instruction = SendJoin | ShareOut | SendSync | SendHeartbeat | SendLeave | WakeUser
+Instruction = SendJoin | ComputeAssignment | SendSync | SendHeartbeat | SendLeave | WakeUser
 Instructions = list[Instruction]
 
 _RETRIED = frozenset({ErrorCode.REBALANCE_IN_PROGRESS})
@@ -220,13 +220,13 @@ class MemberStateMachine:
             return self._retry_join(now_ms)
         return self._refused(error, response.message)
 
-    def shared_out(self, attempt: int, assignments: dict[str, bytes]) -> Instructions:
+    def assignment_computed(self, attempt: int, assignments: dict[str, bytes]) -> Instructions:
         """The group leader has computed the assignment of each member."""
         if attempt != self._attempt or self.state is not MemberState.SYNCING:
             return []
         return self._send_sync(assignments)
 
-    def share_out_failed(self, attempt: int, error: KafkaError) -> Instructions:
+    def assignment_failed(self, attempt: int, error: KafkaError) -> Instructions:
         """The group leader could not compute the assignment: a subscription is not readable, or an assignor failed."""
         if attempt != self._attempt or self.state is not MemberState.SYNCING:
             return []
@@ -352,7 +352,9 @@ class MemberStateMachine:
         self._next_heartbeat_ms = now_ms + self._heartbeat_interval_ms
         self._heartbeat_sent_ms = None
         if self.is_leader:
-            return [ShareOut(self._attempt, response.protocol_name, response.members, response.skip_assignment)]
+            return [
+                ComputeAssignment(self._attempt, response.protocol_name, response.members, response.skip_assignment)
+            ]
         return self._send_sync({})
 
     def _send_sync(self, assignments: dict[str, bytes]) -> Instructions:

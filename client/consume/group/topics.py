@@ -73,7 +73,7 @@ class GroupTopics:
         except KafkaError as error:
             logger.warning("metadata_refresh_failed error=%s", error)
 
-    async def share_out(self, joined: Iterable[object], assignor: Assignor, *, skip: bool) -> dict[str, bytes]:
+    async def compute_assignment(self, joined: Iterable[object], assignor: Assignor, *, skip: bool) -> dict[str, bytes]:
         """Returns the encoded assignment of each member, or nothing with `skip`, if this member only needs to know that
         it leads.
 

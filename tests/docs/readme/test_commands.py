@@ -48,7 +48,7 @@ def visit_the_console(terminal: Terminal) -> None:
         assert "Traceback" not in console.stdout.read()
 
 
-def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_mended(terminal: Terminal) -> None:
+def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_fixed(terminal: Terminal) -> None:
     terminal.enter_new_project()
     terminal.follow(steps.INSTALL)
     assert terminal.run("klamm --version").endswith(" (pure Python)\n")
@@ -59,6 +59,6 @@ def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_
     failure = terminal.run("pytest", exit_code=1)
     assert "1 failed" in failure and page.output() in failure
 
-    mended = {"Producer(common)": 'Producer({**common, "enable.idempotence": True})'}
-    write_files(terminal.folder, sample("tutorial-service", mended))
+    fixed = {"Producer(common)": 'Producer({**common, "enable.idempotence": True})'}
+    write_files(terminal.folder, sample("tutorial-service", fixed))
     assert "1 passed" in terminal.run("pytest")

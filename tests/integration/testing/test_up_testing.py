@@ -18,7 +18,7 @@ from harness.klamm_command import KLAMM, run_klamm
 from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
-from klamm.console.local_nodes import StandingNodes
+from klamm.console.local_nodes import FolderNodes
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from klamm.testing import Kit
@@ -190,7 +190,7 @@ def test_a_fault_outlives_a_broker_whoever_starts_it_and_ends_with_its_kit(folde
         fault = other.on("Produce", times=None).delay(0)
         kit.cluster.kill(1)
         kit.cluster.start_node(1)
-        console = StandingNodes(folder / ".klamm")
+        console = FolderNodes(folder / ".klamm")
         console.act("kill", "broker-1")
         console.act("start", "broker-1")
         assert send(kit, "d").flush(60) == 0

@@ -282,7 +282,7 @@ def test_a_consumer_that_is_closed_looks_no_more_for_a_leader() -> None:
         await until(lambda: metadata.fruitless > 0)
         await consumer.close()
         await until(lambda: metadata._task is None or metadata._task.done())
-        assert not consumer._core.cluster.channels._channels, "connected anew, for ever"
+        assert not consumer._core.cluster.channels._channels, "it has connected again, and would stay connected"
 
     run(body)
 

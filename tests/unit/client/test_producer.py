@@ -437,7 +437,7 @@ def test_rule_17_a_batch_without_an_answer_is_written_if_a_later_one_is() -> Non
 
 @pytest.mark.parametrize("error", [ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])
 def test_rule_16_a_leader_that_resigns_may_have_appended_what_it_refuses(error: ErrorCode) -> None:
-    # A produce that waits for the ISR, and one that comes later, get the same error. So after a batch that was given up
+    # A produce that waits for the ISR, and one that comes later, get the same error. So after a batch that has failed,
     # the sequence must stay, or the batch would be written again in a new epoch.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -757,7 +757,7 @@ def test_acks_0_is_written_when_flush_or_close_returns() -> None:
 
 
 def test_acks_0_waits_for_a_broker_that_reads_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As under a quota. The records count as sent, so they would be lost without a word if the stream were given up."""
+    """As under a quota. The records count as sent, so they would be lost silently if the stream were abandoned."""
 
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         turns = [asyncio.Event() for _ in range(4)]

@@ -32,11 +32,11 @@ def test_a_page_that_times_out_names_the_outage(monkeypatch: pytest.MonkeyPatch)
         await asyncio.Event().wait()
         raise AssertionError("nothing comes")
 
-    monkeypatch.setattr(site, "_HURRIED_S_MAX", 0)
-    desk = SimpleNamespace(watcher=SimpleNamespace(problem="Bring back broker 2."))
-    request = Request({"type": "http", "state": {"visit": SimpleNamespace(desk=desk)}})
+    monkeypatch.setattr(site, "_FAIL_FAST_S", 0)
+    workspace = SimpleNamespace(watcher=SimpleNamespace(problem="Bring back broker 2."))
+    request = Request({"type": "http", "state": {"visit": SimpleNamespace(workspace=workspace)}})
     with pytest.raises(HTTPException, match="Bring back broker 2"):
-        asyncio.run(site.hurried(page)(request))  # type: ignore[arg-type]
+        asyncio.run(site.failing_fast(page)(request))  # type: ignore[arg-type]
 
 
 def test_pages_do_not_wait_for_a_cluster_that_is_gone() -> None:

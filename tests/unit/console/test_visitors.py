@@ -16,7 +16,7 @@ from klamm.cli import console
 from klamm.client import AsyncAdmin
 from klamm.console import site
 from klamm.console import visitors as visitors_module
-from klamm.console.visitors import ROOTS, VISIT_S_MAX, Desk, Visitors
+from klamm.console.visitors import ROOTS, VISIT_S_MAX, Visitors, Workspace
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.transport import login_rate_limit
 
@@ -65,15 +65,15 @@ def test_the_address_on_the_command_line_of_a_browser_is_good_for_one_visit(monk
 def team(monkeypatch: pytest.MonkeyPatch) -> Visitors:
     """A console with logins, at a cluster in which every user has the password "right"."""
 
-    def admin(desk: Desk) -> AsyncAdmin:
+    def admin(workspace: Workspace) -> AsyncAdmin:
         async def check_connection() -> None:
-            if desk.settings["sasl_plain_password"] != "right":
+            if workspace.settings["sasl_plain_password"] != "right":
                 raise SaslAuthenticationFailedError("wrong")
 
         return cast(AsyncAdmin, SimpleNamespace(check_connection=check_connection))
 
-    monkeypatch.setattr(Desk, "admin", admin)
-    monkeypatch.setattr(Desk, "begin", lambda _: None)
+    monkeypatch.setattr(Workspace, "admin", admin)
+    monkeypatch.setattr(Workspace, "begin", lambda _: None)
     return Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=True)
 
 

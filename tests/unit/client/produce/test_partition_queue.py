@@ -244,7 +244,7 @@ def test_rule_17_what_was_taken_before_an_acked_batch_of_its_epoch_is_written() 
     assert [queue.is_written(batch) for batch in (first, third)] == [True, False]
     queue.retry(third, outcome_known=False, retry_at_ms=0)
     queue.retry(first, outcome_known=False, retry_at_ms=0)
-    queue.given_up_as_written(first)
+    queue.assume_written(first)
     assert (list(queue.waiting), list(queue.in_flight)) == ([third], [])
     assert queue.take() is third
     assert (third.producer_epoch, third.base_sequence) == (0, 20), "there is no gap"

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from klamm.client.consume.group.member_state import (
+    ComputeAssignment,
     JoinResult,
     MemberState,
     MemberStateMachine,
@@ -13,7 +14,6 @@ from klamm.client.consume.group.member_state import (
     SendJoin,
     SendLeave,
     SendSync,
-    ShareOut,
     WakeUser,
 )
 from klamm.proto.errors import (
@@ -90,8 +90,8 @@ def test_the_leader_shares_out_before_it_syncs() -> None:
     machine.join(0)
     attempt = attempt_of(machine.prepared(lost=False))
     [share] = machine.join_answered(attempt, joined(leader="m", members=("a", "b")), 0)
-    assert share == ShareOut(attempt, "range", ("a", "b"), False)
-    assert machine.shared_out(attempt, {"m": b"1"}) == [SendSync(attempt, 1, "m", "range", {"m": b"1"})]
+    assert share == ComputeAssignment(attempt, "range", ("a", "b"), False)
+    assert machine.assignment_computed(attempt, {"m": b"1"}) == [SendSync(attempt, 1, "m", "range", {"m": b"1"})]
 
 
 def test_a_leader_that_cannot_share_out_tells_the_user() -> None:
@@ -100,7 +100,7 @@ def test_a_leader_that_cannot_share_out_tells_the_user() -> None:
     attempt = attempt_of(machine.prepared(lost=False))
     machine.join_answered(attempt, joined(leader="m"), 0)
     error = KafkaError("bad subscription")
-    assert machine.share_out_failed(attempt, error) == [WakeUser()]
+    assert machine.assignment_failed(attempt, error) == [WakeUser()]
     assert (machine.state, machine.error) == (MemberState.UNJOINED, error)
     assert machine.join(1) == [WakeUser()], "the next poll tries again"
 
