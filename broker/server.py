@@ -39,7 +39,7 @@ from ..cluster.process.open_files import grpc_connections_max, node_connections_
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
-from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc, transactions_pb2_grpc
+from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
@@ -81,6 +81,7 @@ from .monitoring.broker_metrics import BrokerMetrics
 from .monitoring.remote_offsets import RemoteOffsets
 from .monitoring.security_metrics import security_families
 from .peers.forwarder import Forwarder
+from .peers.service import ForwardingService
 from .reconfiguration import ReconfigurableParts
 from .replication.replica_manager import ReplicaConfig, ReplicaManager
 from .replication.streams.high_watermarks import ask_leaders
@@ -119,7 +120,7 @@ CATCH_UP_MS_MAX: Final = 600_000
 SLOW_STEP_SECONDS: Final = 5.0
 """A shutdown step that takes longer is logged, because a supervisor may kill the process before it ends."""
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
-NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication", "klamm.v1.Transactions")
+NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
 """What only other brokers ask for."""
 
 
@@ -513,8 +514,9 @@ class BrokerServer:
         )
         for manager in self._log_dirs.managers:
             manager.disk.on_change = self._lifecycle.send_heartbeat
+        forwarding = ForwardingService()
         self._transactions = TransactionSubsystem(
-            config.node_id, lambda: self._metadata.image, self._clock, config.network
+            config.node_id, lambda: self._metadata.image, forwarding, self._clock, config.network
         )
         self._replica_manager = ReplicaManager(
             broker_id=config.node_id,
@@ -551,7 +553,12 @@ class BrokerServer:
         commands = self._admin_commands()
         producer_ids = ProducerIds(config.node_id, lambda: self._lifecycle.broker_epoch, self._controller)
         self._forwarder = Forwarder(
-            config.node_id, lambda: self._metadata.image, self._replica_manager, producer_ids.next_id, config.network
+            config.node_id,
+            lambda: self._metadata.image,
+            forwarding,
+            self._replica_manager,
+            producer_ids.next_id,
+            config.network,
         )
         ask_broker = partial(ask_over, self._forwarder.links)
         self._groups = GroupCoordinator(
@@ -727,7 +734,6 @@ class BrokerServer:
         for_nodes = self._for_nodes or self._grpc
         partitions = self._replica_manager.partitions
         ReplicationServicer(partitions.streams, partitions.get, lambda: not self._lifecycle.silent_s).add_to(for_nodes)
-        transactions_pb2_grpc.add_TransactionsServicer_to_server(self._transactions.servicer, for_nodes)
         forwarding_pb2_grpc.add_ForwardingServicer_to_server(self._forwarder.service, for_nodes)
         self._health = add_standard_services(
             self._grpc, CLIENT_SERVICES if self._for_nodes is not None else (*CLIENT_SERVICES, *NODE_SERVICES)

@@ -11,6 +11,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from klamm.proto import records_pb2 as _records_pb2
 from klamm.proto import share_state_pb2 as _share_state_pb2
+from klamm.proto import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -148,6 +149,9 @@ class ForwardedRequest(_message.Message):
     ACKNOWLEDGE_FIELD_NUMBER: _builtins.int
     CLOSE_SESSION_FIELD_NUMBER: _builtins.int
     SHARE_STATE_FIELD_NUMBER: _builtins.int
+    CHECK_PARTITIONS_FIELD_NUMBER: _builtins.int
+    WRITE_MARKERS_FIELD_NUMBER: _builtins.int
+    PARTITIONS_ADDED_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the response has the same; 0: there is no response"""
@@ -175,6 +179,18 @@ class ForwardedRequest(_message.Message):
     def acknowledge(self) -> Global___ForwardedRequest.Acknowledge: ...
     @_builtins.property
     def share_state(self) -> _share_state_pb2.ShareStateRequest: ...
+    @_builtins.property
+    def check_partitions(self) -> _transactions_pb2.CheckPartitionsRequest:
+        """to the coordinator of the transactional id"""
+
+    @_builtins.property
+    def write_markers(self) -> _transactions_pb2.WriteMarkersRequest:
+        """to the leader of every partition in the request"""
+
+    @_builtins.property
+    def partitions_added(self) -> _transactions_pb2.AddedPartitions:
+        """has no response"""
+
     def __init__(
         self,
         *,
@@ -189,13 +205,16 @@ class ForwardedRequest(_message.Message):
         acknowledge: Global___ForwardedRequest.Acknowledge | None = ...,
         close_session: _builtins.str = ...,
         share_state: _share_state_pb2.ShareStateRequest | None = ...,
+        check_partitions: _transactions_pb2.CheckPartitionsRequest | None = ...,
+        write_markers: _transactions_pb2.WriteMarkersRequest | None = ...,
+        partitions_added: _transactions_pb2.AddedPartitions | None = ...,
         lost_take: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "open_session", b"open_session", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "number", b"number", "open_session", b"open_session", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -266,7 +285,7 @@ class ForwardedResponse(_message.Message):
 
     @_builtins.property
     def error_codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """acknowledge: one for each acknowledgement"""
+        """one for each acknowledgement, or for each partition of a transaction request"""
 
     @_builtins.property
     def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedResponse.Failure]:

@@ -25,8 +25,9 @@ class ForwardingServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Forward(self, request_iterator, context):
-        """One stream for all requests of a broker: many of them wait for long, and others share a frame. They begin in their
-        order, and are answered in any order. When the stream ends, the jobs that were taken over it are released.
+        """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
+        order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
+        are released. Transactions use a second call of this method, so that they never queue behind large records.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -34,16 +34,18 @@ class ForwardingStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ForwardingAsyncStub: ...
     Forward: _grpc.StreamStreamMultiCallable[_forwarding_pb2.ForwardingFrame, _forwarding_pb2.ForwardingFrame]
-    """One stream for all requests of a broker: many of them wait for long, and others share a frame. They begin in their
-    order, and are answered in any order. When the stream ends, the jobs that were taken over it are released.
+    """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
+    order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
+    are released. Transactions use a second call of this method, so that they never queue behind large records.
     """
 
 @_typing.type_check_only
 class ForwardingAsyncStub(ForwardingStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Forward: _aio.StreamStreamMultiCallable[_forwarding_pb2.ForwardingFrame, _forwarding_pb2.ForwardingFrame]  # type: ignore[assignment]
-    """One stream for all requests of a broker: many of them wait for long, and others share a frame. They begin in their
-    order, and are answered in any order. When the stream ends, the jobs that were taken over it are released.
+    """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
+    order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
+    are released. Transactions use a second call of this method, so that they never queue behind large records.
     """
 
 class ForwardingServicer(metaclass=_abc_1.ABCMeta):
@@ -53,8 +55,9 @@ class ForwardingServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_forwarding_pb2.ForwardingFrame],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_forwarding_pb2.ForwardingFrame], _abc.AsyncIterator[_forwarding_pb2.ForwardingFrame]]:
-        """One stream for all requests of a broker: many of them wait for long, and others share a frame. They begin in their
-        order, and are answered in any order. When the stream ends, the jobs that were taken over it are released.
+        """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
+        order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
+        are released. Transactions use a second call of this method, so that they never queue behind large records.
         """
 
 def add_ForwardingServicer_to_server(servicer: ForwardingServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

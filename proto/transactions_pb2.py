@@ -15,27 +15,21 @@ _sym_db = _symbol_database.Default()
 from klamm.proto import command_pb2 as klamm_dot_proto_dot_command__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eklamm/proto/transactions.proto\x12\x08klamm.v1\x1a\x19klamm/proto/command.proto\"\xc0\x01\n\x12TransactionRequest\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x31\n\x05\x63heck\x18\x02 \x01(\x0b\x32 .klamm.v1.CheckPartitionsRequestH\x00\x12\x30\n\x07markers\x18\x03 \x01(\x0b\x32\x1d.klamm.v1.WriteMarkersRequestH\x00\x12*\n\x05\x61\x64\x64\x65\x64\x18\x04 \x01(\x0b\x32\x19.klamm.v1.AddedPartitionsH\x00\x42\t\n\x07\x63ontent\"\x9a\x01\n\x0f\x41\x64\x64\x65\x64Partitions\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x10\n\x08\x64\x65\x63ision\x18\x04 \x01(\x03\x12-\n\npartitions\x18\x05 \x03(\x0b\x32\x19.klamm.v1.MarkedPartition\"K\n\x13TransactionResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x13\n\x0b\x65rror_codes\x18\x02 \x03(\x05\x12\x0f\n\x07problem\x18\x03 \x01(\t\"\xed\x01\n\x16\x43heckPartitionsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x35\n\npartitions\x18\x04 \x03(\x0b\x32!.klamm.v1.TopicPartitionReference\x12\x0c\n\x04\x61\x64\x64s\x18\x05 \x01(\x08\x12\x11\n\ttopic_ids\x18\x06 \x03(\x0c\x12\x1e\n\x11\x63oordinator_epoch\x18\x07 \x01(\x05H\x00\x88\x01\x01\x42\x14\n\x12_coordinator_epoch\"q\n\x0fMarkedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x42\x0f\n\r_leader_epoch\"\xc7\x01\n\x0eTransactionEnd\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x0f\n\x07\x63ommits\x18\x04 \x01(\x08\x12\x1b\n\x13transaction_version\x18\x05 \x01(\x05\x12-\n\npartitions\x18\x06 \x03(\x0b\x32\x19.klamm.v1.MarkedPartition\x12\x10\n\x08\x64\x65\x63ision\x18\x07 \x01(\x03\"E\n\x13WriteMarkersRequest\x12.\n\x0ctransactions\x18\x01 \x03(\x0b\x32\x18.klamm.v1.TransactionEnd2[\n\x0cTransactions\x12K\n\x08\x43onverse\x12\x1c.klamm.v1.TransactionRequest\x1a\x1d.klamm.v1.TransactionResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eklamm/proto/transactions.proto\x12\x08klamm.v1\x1a\x19klamm/proto/command.proto\"\x9a\x01\n\x0f\x41\x64\x64\x65\x64Partitions\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x10\n\x08\x64\x65\x63ision\x18\x04 \x01(\x03\x12-\n\npartitions\x18\x05 \x03(\x0b\x32\x19.klamm.v1.MarkedPartition\"\xed\x01\n\x16\x43heckPartitionsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x35\n\npartitions\x18\x04 \x03(\x0b\x32!.klamm.v1.TopicPartitionReference\x12\x0c\n\x04\x61\x64\x64s\x18\x05 \x01(\x08\x12\x11\n\ttopic_ids\x18\x06 \x03(\x0c\x12\x1e\n\x11\x63oordinator_epoch\x18\x07 \x01(\x05H\x00\x88\x01\x01\x42\x14\n\x12_coordinator_epoch\"q\n\x0fMarkedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x42\x0f\n\r_leader_epoch\"\xc7\x01\n\x0eTransactionEnd\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x0f\n\x07\x63ommits\x18\x04 \x01(\x08\x12\x1b\n\x13transaction_version\x18\x05 \x01(\x05\x12-\n\npartitions\x18\x06 \x03(\x0b\x32\x19.klamm.v1.MarkedPartition\x12\x10\n\x08\x64\x65\x63ision\x18\x07 \x01(\x03\"E\n\x13WriteMarkersRequest\x12.\n\x0ctransactions\x18\x01 \x03(\x0b\x32\x18.klamm.v1.TransactionEndb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.transactions_pb2', _globals)
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
-  _globals['_TRANSACTIONREQUEST']._serialized_start=72
-  _globals['_TRANSACTIONREQUEST']._serialized_end=264
-  _globals['_ADDEDPARTITIONS']._serialized_start=267
-  _globals['_ADDEDPARTITIONS']._serialized_end=421
-  _globals['_TRANSACTIONRESPONSE']._serialized_start=423
-  _globals['_TRANSACTIONRESPONSE']._serialized_end=498
-  _globals['_CHECKPARTITIONSREQUEST']._serialized_start=501
-  _globals['_CHECKPARTITIONSREQUEST']._serialized_end=738
-  _globals['_MARKEDPARTITION']._serialized_start=740
-  _globals['_MARKEDPARTITION']._serialized_end=853
-  _globals['_TRANSACTIONEND']._serialized_start=856
-  _globals['_TRANSACTIONEND']._serialized_end=1055
-  _globals['_WRITEMARKERSREQUEST']._serialized_start=1057
-  _globals['_WRITEMARKERSREQUEST']._serialized_end=1126
-  _globals['_TRANSACTIONS']._serialized_start=1128
-  _globals['_TRANSACTIONS']._serialized_end=1219
+  _globals['_ADDEDPARTITIONS']._serialized_start=72
+  _globals['_ADDEDPARTITIONS']._serialized_end=226
+  _globals['_CHECKPARTITIONSREQUEST']._serialized_start=229
+  _globals['_CHECKPARTITIONSREQUEST']._serialized_end=466
+  _globals['_MARKEDPARTITION']._serialized_start=468
+  _globals['_MARKEDPARTITION']._serialized_end=581
+  _globals['_TRANSACTIONEND']._serialized_start=584
+  _globals['_TRANSACTIONEND']._serialized_end=783
+  _globals['_WRITEMARKERSREQUEST']._serialized_start=785
+  _globals['_WRITEMARKERSREQUEST']._serialized_end=854
 # @@protoc_insertion_point(module_scope)

@@ -3,7 +3,7 @@
     client_channel       the SDK to a broker or controller
     controller_channel   a broker to a controller; blocking_controller_channel is for its threads
     replica_channel      a follower to the leader of its partitions
-    transaction_channel  a broker to another one, for all but replication
+    peer_channel         a broker to another one, for all but replication
     raft_channel         a controller to another one
     observer_channel     `klamm` on the machine of a local cluster to any of its nodes; for blocking calls
 
@@ -69,7 +69,7 @@ CLIENT_OPTIONS: Final[Options] = (
     ("grpc.service_config_disable_resolution", 1),
 )
 _CONTROLLER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE)
-_TRANSACTION_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE, *_PINGS_UNLIMITED)
+_PEER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE, *_PINGS_UNLIMITED)
 _REPLICA_OPTIONS: Final[Options] = (
     *_CHANNEL,
     *_KEEPALIVE,
@@ -156,8 +156,8 @@ def replica_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channe
     return _to_node(address, network, NodeRole.BROKER, _REPLICA_OPTIONS)
 
 
-def transaction_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
-    return _to_node(address, network, NodeRole.BROKER, _TRANSACTION_OPTIONS)
+def peer_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.BROKER, _PEER_OPTIONS)
 
 
 def raft_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:

@@ -149,7 +149,6 @@ RULES: Final[Mapping[str, Rule]] = {
     "/klamm.v1.Replication/Replicate": Rule(_BROKER, _broker_id),
     "/klamm.v1.Replication/FetchRange": Rule(_BROKER, _broker_id),
     "/klamm.v1.Replication/HighWatermarks": Rule(_BROKER),
-    "/klamm.v1.Transactions/Converse": Rule(_BROKER),
     "/klamm.v1.Controller/Submit": Rule(_BROKER, _sender),
     "/klamm.v1.Controller/BrokerSession": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/ReportStall": Rule(_BROKER, _broker_id),

@@ -1,1 +1,1 @@
-"""Writes and reads any partition from this broker, through its leader."""
+"""Requests between brokers: the stream that carries them, and appends and reads through the leader of a partition."""

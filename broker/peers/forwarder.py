@@ -32,18 +32,19 @@ class TooLargeError(Exception):
 
 
 class Forwarder:
-    """One per broker. `service` must be added to the server for nodes."""
+    """One per broker. It registers the handlers for appends and reads with `service`."""
 
     def __init__(
         self,
         broker_id: BrokerId,
         image: Callable[[], MetadataImage],
+        service: ForwardingService,
         replicas: ReplicaManager,
         new_producer_id: Callable[[], Awaitable[ProducerId]],
         network: NodeNetwork = TCP,
     ) -> None:
         self.image: Final = image
-        self.service: Final = ForwardingService()
+        self.service: Final = service
         self.links: Final = Links(broker_id, image, self.service, network)
         self.batches: Final = BatchCache()
         self._routing = Routing(image, self.links)

@@ -17,7 +17,7 @@ from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.forwarding_pb2_grpc import ForwardingStub
 from ...proto.identifiers import BrokerId
 from ...transport.cancellation import end_tasks
-from ...transport.channels import transaction_channel
+from ...transport.channels import peer_channel
 from ...transport.node_network import NodeNetwork
 from .frames import FrameWriter, read_messages
 from .service import ForwardingService, Held
@@ -123,7 +123,7 @@ class _StreamLink:
 
 
 class Links:
-    """One per broker."""
+    """The links to all brokers. Each instance has its own streams, so its requests never queue behind another's."""
 
     def __init__(
         self, broker_id: BrokerId, image: Callable[[], MetadataImage], service: ForwardingService, network: NodeNetwork
@@ -153,7 +153,7 @@ class Links:
             if known != address:
                 self.spawn(_close(channel, link))
         if channel is None or known != address:
-            channel = transaction_channel(address, self._network)
+            channel = peer_channel(address, self._network)
         link = _StreamLink(ForwardingStub(channel).Forward())
         self._streams[broker_id] = address, channel, link
         return link

@@ -1,4 +1,4 @@
-"""Service Forwarding of proto/forwarding.proto: gives each request to the handler of its kind."""
+"""The Forwarding service of proto/forwarding.proto. It passes each request of another broker to its handler."""
 
 from __future__ import annotations
 
@@ -17,6 +17,9 @@ from .frames import FrameWriter, read_messages
 
 logger = logging.getLogger(__name__)
 
+IN_FLIGHT_MAX: Final = 1_000
+"""While a stream has this many requests of limited kinds in progress, it is not read, and gRPC slows its sender."""
+
 
 class Closeable(Protocol):
     def close(self) -> None: ...
@@ -33,7 +36,16 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
 
     def __init__(self) -> None:
         self.handlers: Final[dict[str, Handler]] = {}  # by the name of the request's content
+        self._limited: set[str] = set()
         self._closing = asyncio.Event()
+
+    def add_limited(self, **handlers: Handler) -> None:
+        """Adds handlers whose requests count towards `IN_FLIGHT_MAX`.
+
+        They must finish soon without further requests, because a stream at its limit does not read cancellations.
+        """
+        self.handlers.update(handlers)
+        self._limited.update(handlers)
 
     def close(self) -> None:
         """Ends all streams, also those that are opened later: gRPC would wait for them before it stops."""
@@ -76,6 +88,7 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
         self, context: Context, writer: FrameWriter, held: Held, in_flight: dict[int, asyncio.Task[None]]
     ) -> None:
         unnumbered = 0
+        slots = asyncio.Semaphore(IN_FLIGHT_MAX - 1)  # a request takes its slot after it has started
         async for message in read_messages(context):
             request = ForwardedRequest.FromString(message)
             if request.cancel:
@@ -86,6 +99,9 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
             key = request.number or unnumbered
             task = in_flight[key] = asyncio.create_task(self._reply(request, writer, held))
             task.add_done_callback(partial(in_flight.pop, key))
+            if request.WhichOneof("content") in self._limited:
+                task.add_done_callback(lambda _: slots.release())
+                await slots.acquire()
 
     async def _reply(self, request: ForwardedRequest, writer: FrameWriter, held: Held) -> None:
         response = await self.respond(request, held)

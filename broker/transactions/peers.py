@@ -1,85 +1,55 @@
-"""The other brokers, as far as transactions need them: one connection to each, opened when it is first used.
+"""Sends transaction requests to other brokers: verifications to coordinators, and markers to partition leaders.
 
-Requests go over one stream (`peer_stream.py`).
+`service.py` is the receiving side.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Protocol
 
-import grpc
-import grpc.aio
-
-from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import TopicPartitionReference
-from ...proto.errors import ErrorCode, NetworkError
+from ...proto.errors import ErrorCode, KafkaError, NetworkError
+from ...proto.forwarding_pb2 import ForwardedRequest
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.transactions_pb2 import (
     AddedPartitions,
     CheckPartitionsRequest,
     MarkedPartition,
     TransactionEnd,
-    TransactionRequest,
     WriteMarkersRequest,
 )
-from ...proto.transactions_pb2_grpc import TransactionsStub
-from ...transport.channels import transaction_channel
-from ...transport.node_network import TCP, NodeNetwork
+from ..peers.links import Links, ask
 from ..replication.transactions.verification import AddedPartition, VerificationRequest
 from .marker_writer import EndedTransaction
-from .peer_stream import PeerStream
 from .requests import TransactionPartition
-
-if TYPE_CHECKING:
-    from ...proto.transactions_pb2_grpc import TransactionsAsyncStub  # exists only for type checkers
-
-
-_MOVED: Final = "the connection was closed, because the broker has another address now"
 
 
 class Peers(Protocol):
-    """What one broker asks of another. An answer has one error for each partition, in the order of the request."""
+    """Transaction requests to other brokers. A response has one error code for each partition of the request."""
 
     async def check_partitions(
         self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        """Asks the coordinator. :raises NetworkError: nobody knows whether it has heard the question."""
+        """Asks the coordinator. :raises NetworkError: it is unknown whether the request arrived."""
 
     async def write_markers(
         self, broker_id: BrokerId, transactions: Sequence[EndedTransaction], timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        """Tells the leader. :raises NetworkError: nobody knows whether it has written them."""
+        """Tells the leader. :raises NetworkError: it is unknown whether the markers were written."""
 
     def tell_added(
         self, broker_id: BrokerId, added: AddedPartition, partitions: Sequence[TransactionPartition]
     ) -> None:
-        """Tells the leader that these partitions belong to a transaction. That may be lost, or come late."""
-
-
-@dataclass(slots=True)
-class _Link:
-    address: str
-    channel: grpc.aio.Channel
-    stub: TransactionsAsyncStub
-    stream: PeerStream | None = None
-
-    async def close(self, reason: str) -> None:
-        if self.stream is not None:
-            await self.stream.close(reason)
-        await self.channel.close()
+        """Tells the leader that these partitions belong to a transaction. The message may be lost or late."""
 
 
 class GrpcPeers:
-    """Implements `Peers`. Lives on one event loop."""
+    """Implements `Peers` on the request streams between brokers."""
 
-    def __init__(self, image: Callable[[], MetadataImage], network: NodeNetwork = TCP) -> None:
-        self._image = image
-        self._network = network
-        self._links: dict[BrokerId, _Link] = {}
-        self._closing: set[asyncio.Task[None]] = set()
+    def __init__(self, links: Links) -> None:
+        self._links = links
 
     async def check_partitions(
         self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
@@ -94,54 +64,33 @@ class GrpcPeers:
             topic_ids=[b"" if topic_id is None else topic_id.bytes for topic_id in question.topic_ids],
             coordinator_epoch=question.coordinator_epoch,
         )
-        codes = await self._ask(broker_id, TransactionRequest(check=request), timeout_ms)
-        return _errors(codes, len(partitions))
+        return await self._ask(broker_id, ForwardedRequest(check_partitions=request), len(partitions), timeout_ms)
 
     async def write_markers(
         self, broker_id: BrokerId, transactions: Sequence[EndedTransaction], timeout_ms: int
     ) -> Sequence[ErrorCode]:
         request = WriteMarkersRequest(transactions=map(_message, transactions))
-        codes = await self._ask(broker_id, TransactionRequest(markers=request), timeout_ms)
-        return _errors(codes, sum(len(each.partitions) for each in transactions))
+        count = sum(len(each.partitions) for each in transactions)
+        return await self._ask(broker_id, ForwardedRequest(write_markers=request), count, timeout_ms)
 
     def tell_added(
         self, broker_id: BrokerId, added: AddedPartition, partitions: Sequence[TransactionPartition]
     ) -> None:
-        link = self._links.get(broker_id)
-        if link is not None and link.stream is not None:
-            marked = [_marked(partition) for partition in partitions]
-            link.stream.tell(TransactionRequest(added=AddedPartitions(**added._asdict(), partitions=marked)))
+        message = AddedPartitions(**added._asdict(), partitions=[_marked(partition) for partition in partitions])
+        with suppress(NetworkError):  # a leader that has not been told asks the coordinator
+            self._links.to(broker_id).tell(ForwardedRequest(partitions_added=message))
 
-    async def _ask(self, broker_id: BrokerId, request: TransactionRequest, timeout_ms: int) -> Iterable[int]:
-        """The error codes in the response. :raises NetworkError: there is none, or the request was refused."""
-        link = self._link(broker_id)
-        if link.stream is None or link.stream.has_ended:
-            link.stream = PeerStream(link.stub.Converse())
-        response = await link.stream.ask(request, timeout_ms)
-        if response.problem:
-            raise NetworkError(response.problem)
-        return response.error_codes
-
-    def _link(self, broker_id: BrokerId) -> _Link:
-        broker = self._image().brokers.get(broker_id)
-        endpoint = None if broker is None else broker.endpoint_for_brokers
-        if endpoint is None:
-            raise NetworkError(f"broker {broker_id} is not registered")
-        address = str(endpoint)
-        link = self._links.get(broker_id)
-        if link is None or link.address != address:
-            if link is not None:
-                closing = asyncio.create_task(link.close(_MOVED))
-                self._closing.add(closing)
-                closing.add_done_callback(self._closing.discard)
-            channel = transaction_channel(address, self._network)
-            link = self._links[broker_id] = _Link(address, channel, TransactionsStub(channel))
-        return link
-
-    async def close(self) -> None:
-        """Cancels all calls in flight."""
-        await asyncio.gather(*(link.close("the broker stops") for link in self._links.values()), *self._closing)
-        self._links.clear()
+    async def _ask(
+        self, broker_id: BrokerId, request: ForwardedRequest, partition_count: int, timeout_ms: int
+    ) -> Sequence[ErrorCode]:
+        """Returns one error code for each partition. :raises NetworkError: the request failed or was refused."""
+        try:
+            codes = (await ask(self._links.to(broker_id), request, timeout_ms)).error_codes
+        except KafkaError as error:
+            raise NetworkError(str(error)) from None
+        if len(codes) != partition_count:
+            raise NetworkError(f"the response has {len(codes)} partitions instead of {partition_count}")
+        return [ErrorCode.of(code) for code in codes]
 
 
 def _message(transaction: EndedTransaction) -> TransactionEnd:
@@ -164,10 +113,3 @@ def _marked(partition: TransactionPartition, leader_epoch: LeaderEpoch | None = 
         topic_id=b"" if partition.topic_id is None else partition.topic_id.bytes,
         leader_epoch=leader_epoch,
     )
-
-
-def _errors(codes: Iterable[int], count: int) -> Sequence[ErrorCode]:
-    errors = [ErrorCode.of(code) for code in codes]
-    if len(errors) != count:
-        raise NetworkError(f"the answer is about {len(errors)} partitions in place of {count}")
-    return errors

@@ -1,6 +1,4 @@
-"""Puts together all that one broker does for transactions: its coordinator, the markers that it sends and writes, and
-the verification of partitions. The gRPC service for other brokers is in `service.py`.
-"""
+"""Wires the transaction components of one broker: the coordinator, markers, and the verification of partitions."""
 
 from __future__ import annotations
 
@@ -13,6 +11,8 @@ from ...proto.identifiers import BrokerId
 from ...transport.node_network import TCP, NodeNetwork
 from ..coordination.state_log import StateLogs
 from ..coordination.state_topic import Submit
+from ..peers.links import Links
+from ..peers.service import ForwardingService
 from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
 from .coordinator import TransactionCoordinator
@@ -20,7 +20,7 @@ from .marker_sender import LeaderMarkerSender
 from .marker_writer import EndGroupTransaction, MarkerAppender, MarkerWriter
 from .peers import GrpcPeers
 from .producer_id_supply import ProducerIdSource
-from .service import TransactionsServicer
+from .service import TransactionService
 from .verification_client import VerificationClient
 
 
@@ -28,13 +28,21 @@ class TransactionSubsystem:
     """Lives on the broker's event loop. Call `build` before anything else."""
 
     def __init__(
-        self, broker_id: BrokerId, image: Callable[[], MetadataImage], clock: Clock, network: NodeNetwork = TCP
+        self,
+        broker_id: BrokerId,
+        image: Callable[[], MetadataImage],
+        service: ForwardingService,
+        clock: Clock,
+        network: NodeNetwork = TCP,
     ) -> None:
         self._broker_id = broker_id
         self._clock = clock
         self._image = image
-        self._peers = GrpcPeers(image, network)
-        # The replicas need this one, and the others need the replicas.
+        self._forwarding = service
+        # The forwarder's streams may be busy with large records, and a marker or a verification must not wait for them.
+        self._links = Links(broker_id, image, service, network)
+        self._peers = GrpcPeers(self._links)
+        # The verifier is created first, because the replicas need it and the other components need the replicas.
         self.verifier = VerificationClient(
             broker_id=broker_id, coordinator=self._verify_partitions, peers=self._peers, image=image, clock=clock
         )
@@ -53,7 +61,7 @@ class TransactionSubsystem:
         producer_ids: ProducerIdSource,
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """Makes the parts that write."""
+        """Creates the components that need the replicas."""
         self.writer = MarkerWriter(appender, end_group_transaction, self._image)
         self._sender = LeaderMarkerSender(self._broker_id, self.writer, self._peers)
         self.coordinator = TransactionCoordinator(
@@ -66,7 +74,7 @@ class TransactionSubsystem:
             producer_ids=producer_ids,
             markers=self._sender,
         )
-        self.servicer = TransactionsServicer(self.coordinator.verify_partitions, self.writer)
+        self._service = TransactionService(self._forwarding, self.coordinator.verify_partitions, self.writer)
 
     async def on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
         """Acts on a change, after the replica manager did."""
@@ -77,8 +85,8 @@ class TransactionSubsystem:
         """Ends the coordinator. Markers that are on their way are sent by its successor."""
         await self.coordinator.shutdown()
         self._sender.close()
-        self.servicer.close()
+        self._service.close()
 
     async def close(self) -> None:
         """Closes the connections to other brokers, once nobody appends any more."""
-        await self._peers.close()
+        await self._links.close()

@@ -24,6 +24,7 @@ from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.peers.forwarder import Forwarder
+from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
@@ -120,7 +121,8 @@ class OneBroker:
         self._seen = MetadataImage.empty()
         self.failures: list[Exception] = []  # violated invariants
         clock, settings = SystemClock(), broker_config(folder, **config)
-        self.transactions = TransactionSubsystem(BrokerId(1), lambda: self._seen, clock)
+        forwarding = ForwardingService()
+        self.transactions = TransactionSubsystem(BrokerId(1), lambda: self._seen, forwarding, clock)
         self.log_manager = LogManager.open(folder / "log", node_id=BrokerId(1), clock=clock)
         self.replica_manager = ReplicaManager(
             broker_id=BrokerId(1),
@@ -145,7 +147,7 @@ class OneBroker:
         self.share_manager = SharePartitionManager(
             replicas=self.replica_manager,
             store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, self.groups.write_share_state, clock),
-            forwarder=Forwarder(BrokerId(1), lambda: self._seen, self.replica_manager, self.next_id),
+            forwarder=Forwarder(BrokerId(1), lambda: self._seen, forwarding, self.replica_manager, self.next_id),
             submit=lambda command, timeout_ms: self.context.admin.submit(command, timeout_ms),
             settings=self.groups.settings.of,
             image=lambda: self._seen,

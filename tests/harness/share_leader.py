@@ -12,6 +12,7 @@ from typing import Any
 from harness.kafka_listener import OneBroker, run_as_a_broker_does
 from harness.record_batches import record_batch
 from klamm.broker.peers.forwarder import Forwarder
+from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
 from klamm.broker.shares.partition_manager import SharePartitionManager
@@ -81,7 +82,9 @@ class ShareLeader:
         self.unseen_settings: dict[str, Any] = {}  # the controllers have them, and the broker lags
         self._skipped_ms = 0
         self._producer_ids = itertools.count(1)
-        self.forwarder = Forwarder(BrokerId(1), lambda: broker.cluster.image, broker.replica_manager, self._producer_id)
+        self.forwarder = Forwarder(
+            BrokerId(1), lambda: broker.cluster.image, ForwardingService(), broker.replica_manager, self._producer_id
+        )
         self.share_manager = SharePartitionManager(
             replicas=broker.replica_manager,
             store=self.store,

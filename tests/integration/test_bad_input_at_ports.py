@@ -25,7 +25,7 @@ from harness.raw_client import (
 from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
-from klamm.proto import broker_pb2, controller_pb2, raft_pb2, replication_pb2, transactions_pb2
+from klamm.proto import broker_pb2, controller_pb2, forwarding_pb2, raft_pb2, replication_pb2
 from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, ProduceRequest
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 
@@ -133,7 +133,7 @@ def _methods() -> list[tuple[str, str]]:
     for role, module in (
         ("broker", broker_pb2),
         ("broker", replication_pb2),
-        ("broker", transactions_pb2),
+        ("broker", forwarding_pb2),
         ("controller", controller_pb2),
         ("controller", raft_pb2),
     ):

@@ -10,10 +10,10 @@ import pytest
 from klamm.deploy.local import LocalCluster
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.controller_pb2_grpc import ControllerStub
+from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardingFrame
+from klamm.proto.forwarding_pb2_grpc import ForwardingStub
 from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
-from klamm.proto.transactions_pb2 import TransactionRequest, WriteMarkersRequest
-from klamm.proto.transactions_pb2_grpc import TransactionsStub
 
 
 @pytest.fixture(scope="module")
@@ -28,8 +28,9 @@ def test_an_outsider_at_the_port_for_clients_cannot_follow_a_leader_or_end_trans
         with pytest.raises(grpc.RpcError) as refused:
             next(follower)
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
+        markers = ForwardedRequest(number=1, write_markers={}).SerializeToString()
         with pytest.raises(grpc.RpcError) as refused:
-            next(TransactionsStub(channel).Converse(iter([TransactionRequest(markers=WriteMarkersRequest())])))
+            next(ForwardingStub(channel).Forward(iter([ForwardingFrame(messages=[markers])])))
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 

@@ -15,6 +15,7 @@ from klamm.broker.groups.share.state_service import StateService
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.links import Link
+from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -65,7 +66,9 @@ class ShareBroker(TransactionBroker):
 
     def new_groups(self, manager: ReplicaManager, **more: Any) -> GroupCoordinator:
         producer_ids = ProducerIds(self.broker_id, lambda: self.epoch, self)
-        self.forwarder = Forwarder(self.broker_id, lambda: self.image, manager, producer_ids.next_id)
+        self.forwarder = Forwarder(
+            self.broker_id, lambda: self.image, ForwardingService(), manager, producer_ids.next_id
+        )
         links = self.forwarder.links
         own = links.to(self.broker_id)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.proto import controller_pb2, forwarding_pb2, raft_pb2, replication_pb2, transactions_pb2
+from klamm.proto import controller_pb2, forwarding_pb2, raft_pb2, replication_pb2
 from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import (
@@ -69,7 +69,7 @@ def test_a_node_finds_itself_in_its_certificate() -> None:
 
 
 def test_every_call_between_nodes_has_a_rule() -> None:
-    files = (forwarding_pb2, replication_pb2, transactions_pb2, controller_pb2, raft_pb2)
+    files = (forwarding_pb2, replication_pb2, controller_pb2, raft_pb2)
     methods = {
         f"/{service.full_name}/{method.name}"
         for file in files
@@ -114,7 +114,7 @@ def test_who_is_no_broker_of_this_cluster_may_do_nothing_of_a_brokers() -> None:
     for uris in ((), ("klamm://stock/broker/3",), ("klamm://orders/controller/3",)):
         for method, message in messages(3):
             assert "only a broker of this cluster may do this" in (refusal(method, message, *uris) or "")
-        assert refusal("Transactions/Converse", transactions_pb2.TransactionRequest(), *uris)
+        assert refusal("Forwarding/Forward", forwarding_pb2.ForwardingFrame(), *uris)
 
 
 def test_brokers_pass_on_the_commands_of_users_and_none_of_controllers() -> None:

@@ -45,7 +45,7 @@ def test_nodes_find_each_other_and_a_second_one_does_not_take_the_place_of_the_f
             for open_channel in (
                 channels.controller_channel,
                 channels.replica_channel,
-                channels.transaction_channel,
+                channels.peer_channel,
                 channels.raft_channel,
             ):
                 async with open_channel(ADDRESS, network) as channel:

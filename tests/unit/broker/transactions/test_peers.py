@@ -14,13 +14,16 @@ import grpc.aio
 import pytest
 from harness.fake_controllers import until
 from harness.metadata_cluster import cluster_of
+from klamm.broker.peers.links import Links
+from klamm.broker.peers.service import IN_FLIGHT_MAX, ForwardingService
 from klamm.broker.replication.transactions.verification import AddedPartition, VerificationRequest
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
 from klamm.broker.transactions.peers import GrpcPeers
 from klamm.broker.transactions.requests import TransactionPartition
-from klamm.broker.transactions.service import TransactionsServicer
+from klamm.broker.transactions.service import TransactionService
 from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.proto.errors import ErrorCode, NetworkError
+from klamm.proto.forwarding_pb2_grpc import add_ForwardingServicer_to_server
 from klamm.proto.identifiers import (
     GRPC_LISTENER,
     PARTITIONS_PER_REQUEST_MAX,
@@ -32,7 +35,7 @@ from klamm.proto.identifiers import (
     TopicPartition,
 )
 from klamm.proto.records.transaction_marker import TransactionMarker
-from klamm.proto.transactions_pb2_grpc import add_TransactionsServicer_to_server
+from klamm.transport.node_network import TCP
 
 PEER = BrokerId(2)
 MARKER = TransactionMarker(ProducerId(2**40), ProducerEpoch(32_767), LeaderEpoch(5), True, 2**41)
@@ -41,11 +44,14 @@ MARKER = TransactionMarker(ProducerId(2**40), ProducerEpoch(32_767), LeaderEpoch
 class Broker:
     """The other broker: it notes what it is asked, and refuses partition 1 of every topic."""
 
+    service: TransactionService
+
     def __init__(self) -> None:
         self.questions: list[VerificationRequest] = []
         self.markers: list[tuple[Any, ...]] = []
         self.added: list[tuple[Any, ...]] = []
         self.asked = asyncio.Event()
+        self.resumed = asyncio.Event()
         self.hangs = False
         self.fails = False
 
@@ -55,7 +61,7 @@ class Broker:
         if self.fails:
             raise RuntimeError("a bug")
         if self.hangs:
-            await asyncio.sleep(3_600)
+            await self.resumed.wait()
         return [_error(each.partition) for each in question.partitions]
 
     async def append_marker(
@@ -82,16 +88,16 @@ def _error(partition: int) -> ErrorCode:
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if partition == 1 else ErrorCode.NONE
 
 
-class OlderServicer(TransactionsServicer):
+class RefusingService(ForwardingService):
     """Does not serve the stream."""
 
-    async def Converse(self, request_iterator: object, context: Any) -> None:
+    async def Forward(self, request_iterator: object, context: Any) -> None:
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
 
 def peers(
     test: Callable[[GrpcPeers, Broker, Callable[[Endpoint], None]], Awaitable[None]],
-    servicer_class: type[TransactionsServicer] = TransactionsServicer,
+    servicer_class: type[ForwardingService] = ForwardingService,
 ) -> None:
     """Runs a test against a broker 2 that listens on a real port. The last argument gives it another address."""
 
@@ -99,8 +105,9 @@ def peers(
         broker, server = Broker(), grpc.aio.server()
         seen = replace(MetadataImage.empty(), first_leader_epoch=MARKER.coordinator_epoch)
         writer = MarkerWriter(broker, broker.end_group_transaction, lambda: seen)
-        servicer = servicer_class(broker.check, writer)
-        add_TransactionsServicer_to_server(servicer, server)
+        servicer = servicer_class()
+        broker.service = TransactionService(servicer, broker.check, writer)
+        add_ForwardingServicer_to_server(servicer, server)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()
         images: list[MetadataImage] = []
@@ -111,11 +118,11 @@ def peers(
             images.append(replace(image, brokers={PEER: registered}))
 
         listen(Endpoint("127.0.0.1", port))
-        client = GrpcPeers(lambda: images[-1])
+        links = Links(BrokerId(1), lambda: images[-1], ForwardingService(), TCP)
         try:
-            await test(client, broker, listen)
+            await test(GrpcPeers(links), broker, listen)
         finally:
-            await client.close()
+            await links.close()
             servicer.close()
             await server.stop(None)
 
@@ -144,7 +151,7 @@ def test_a_broker_without_the_stream_is_a_network_error_so_that_requests_are_rep
             await client.check_partitions(PEER, question(), 10_000)
         assert broker.questions == []
 
-    peers(test, OlderServicer)
+    peers(test, RefusingService)
 
 
 def test_a_request_does_not_wait_for_the_one_before_it() -> None:
@@ -155,9 +162,32 @@ def test_a_request_does_not_wait_for_the_one_before_it() -> None:
         broker.hangs = False
         assert len(await client.check_partitions(PEER, question(2), 10_000)) == 2
         assert not first.done()
-        await client.close()
-        with pytest.raises(NetworkError, match="the broker stops"):
+        await client._links.close()
+        with pytest.raises(NetworkError, match="closed"):
             await first
+
+    peers(test)
+
+
+def test_a_stream_is_not_read_while_too_many_of_its_requests_are_in_progress() -> None:
+    async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
+        broker.hangs = True
+        count = IN_FLIGHT_MAX + 10
+        answers = asyncio.gather(*(client.check_partitions(PEER, question(), 60_000) for _ in range(count)))
+        await until(lambda: len(broker.questions) >= IN_FLIGHT_MAX)
+        assert len(broker.questions) == IN_FLIGHT_MAX
+        broker.resumed.set()
+        assert len(await answers) == count
+
+    peers(test)
+
+
+def test_a_broker_that_is_stopping_writes_no_markers() -> None:
+    async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
+        broker.service.close()
+        with pytest.raises(NetworkError):
+            await client.write_markers(PEER, [EndedTransaction(MARKER, 2, [TransactionPartition("a", 0)])], 10_000)
+        assert broker.markers == []
 
     peers(test)
 
@@ -166,13 +196,12 @@ def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
     async def test(client: GrpcPeers, broker: Broker, listen: Callable[[Endpoint], None]) -> None:
         await client.check_partitions(PEER, question(), 10_000)
         broker.fails = True
-        with pytest.raises(NetworkError, match="its log says more"):
+        with pytest.raises(NetworkError):
             await client.check_partitions(PEER, question(), 10_000)
-        link = client._links[PEER]
-        assert link.stream is not None
-        link.stream._call.cancel()
+        link: Any = client._links.to(PEER)
+        link._call.cancel()
         broker.fails = False
-        await until(lambda: link.stream is None or link.stream.has_ended)
+        await until(lambda: bool(link.failure))
         assert len(await client.check_partitions(PEER, question(), 10_000)) == 3
 
     peers(test)
@@ -199,12 +228,11 @@ def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinat
     peers(test)
 
 
-def test_leaders_are_notified_of_partitions_over_a_stream_that_is_open() -> None:
+def test_leaders_are_notified_of_partitions_that_were_added() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         added, topic_id = AddedPartition(ProducerId(2**40), ProducerEpoch(4), LeaderEpoch(3), 2**41), uuid4()
         partitions = [TransactionPartition("a", 0, topic_id), TransactionPartition("b", 1)]
-        client.tell_added(PEER, added, partitions)  # they will ask
-        await client.check_partitions(PEER, question(), 10_000)
+        client.tell_added(BrokerId(9), added, partitions)  # it is not registered, so the message is dropped
         client.tell_added(PEER, added, partitions)
         await until(lambda: len(broker.added) == 2)
         assert broker.added == [(TopicPartition("a", 0), topic_id, added), (TopicPartition("b", 1), None, added)]
@@ -221,7 +249,7 @@ def test_whatever_breaks_is_a_network_error() -> None:
         with pytest.raises(NetworkError, match="epochs"):
             await client.check_partitions(PEER, question()._replace(producer_epoch=ProducerEpoch(2**15)), 10_000)
         broker.hangs = True
-        with pytest.raises(NetworkError, match="DEADLINE"):
+        with pytest.raises(NetworkError, match="not responded"):
             await client.check_partitions(PEER, question(), 50)
 
     peers(test)
@@ -235,7 +263,7 @@ def test_a_broker_that_has_moved_is_found_and_calls_to_its_old_address_end() -> 
         listen(Endpoint("127.0.0.1", 1))
         with pytest.raises(NetworkError):
             await client.check_partitions(PEER, question(), 200)
-        with pytest.raises(NetworkError, match="another address"):
+        with pytest.raises(NetworkError, match="closed"):
             await under_way
 
     peers(test)
