@@ -1,4 +1,4 @@
-"""One broker process: builds its components, and starts and stops them in the right order.
+"""Starts and stops one broker process. `components.py` creates its components, and `grpc_ports.py` its gRPC servers.
 
 Start: make sure that the log folder, the ports and the cluster are this broker's (nothing in the folder changes before
 that), recover the logs, register with the controllers, replay the metadata up to this registration (rule 20), serve
@@ -15,113 +15,60 @@ The code for workers, logins and TLS is imported only if the settings ask for th
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 import os
-import socket
-import ssl
 import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import grpc.aio
-
 from ..cluster.confirmed_clock import ConfirmedClock
-from ..cluster.image import Endpoint, MetadataImage
+from ..cluster.image import Endpoint
 from ..cluster.process.file_system import FileSystem, RealFileSystem
-from ..cluster.process.held_port import hold_port, release_port
-from ..cluster.process.log_levels import log_levels
 from ..cluster.process.monitoring.metrics import Family
-from ..cluster.process.open_files import grpc_connections_max, node_connections_max, raise_open_files_limit
-from ..cluster.process.standard_services import add_standard_services
+from ..cluster.process.open_files import raise_open_files_limit
 from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
-from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
-from ..proto.command_pb2 import Command, CommandResponse
-from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.errors import InconsistentClusterIdError, KafkaError
-from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
-from ..proto.operating_system import can_share_held_port
+from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId
 from ..transport.cancellation import end_tasks
-from ..transport.channels import broker_server, node_server, open_node_port, open_port
-from ..transport.node_network import AWAITED_BROKERS_VARIABLE, SocketDirectoryError
+from ..transport.node_network import AWAITED_BROKERS_VARIABLE
 from ..transport.shielding import shielded
 from ..transport.tls.certificates import Certificates
-from .access.client_warnings import ClientWarnings
-from .config import BROKER_DEFINITION, BrokerConfig
-from .coordination.replica_log import ReplicaStateLogs
-from .dynamic_config import DynamicConfig
-from .gateway.job_streams import JobStreams
-from .groups.coordinator import GroupCoordinator
-from .groups.share.state_service import StateService
-from .kafka.context import BrokerContext, fetch_sessions
+from .components import BrokerComponents
+from .config import BrokerConfig
+from .grpc_ports import GrpcPorts
 from .kafka.listener import KafkaListener
-from .kafka.new_topics import NewTopics
-from .kafka.route import Routes, plain_routes
+from .kafka.route import plain_routes
 from .log.disks.claims import FolderClaims
 from .log.disks.opening import open_log_dirs
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import OnProgress
 from .membership.client import CONTROLLERS_BEHIND, ControllerClient
-from .membership.config_changes import ConfigChanges
-from .membership.config_description import ConfigDescriber
-from .membership.cut_off import CutOffWatch, probe_broker
+from .membership.cut_off import CutOffWatch
 from .membership.file_settings import FileSettings
-from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerLifecycle, BrokerState
-from .membership.metadata_follower import MetadataFollower
-from .membership.metadata_store import MetadataStore, read_position, read_replicas
-from .membership.peer_watch import PeerWatch
-from .membership.producer_ids import ProducerIds
+from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerState
+from .membership.metadata_store import read_position
 from .membership.registration import Registration
-from .membership.stall_watch import StallWatch
-from .monitoring.broker_metrics import BrokerMetrics
-from .monitoring.remote_offsets import RemoteOffsets
-from .monitoring.security_metrics import security_families
-from .peers.forwarder import Forwarder
-from .peers.service import ForwardingService
-from .reconfiguration import ReconfigurableParts
-from .replication.replica_manager import ReplicaConfig, ReplicaManager
-from .replication.streams.high_watermarks import ask_leaders
-from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS
-from .replication.streams.service import ReplicationServicer
-from .replication.streams.transport import GrpcReplicaTransport
-from .rpc.admin import AdminCommands
-from .rpc.connection_watch import ConnectionWatch
-from .rpc.connections import Listeners
-from .rpc.logins import GrpcLogins
 from .rpc.records import RecordsService
 from .rpc.service import BrokerService
-from .security.authorizer import Authorizer
-from .security.client_quotas import ClientQuotas
-from .shares.coordinator_store import CoordinatorStore
-from .shares.leader_answers import LeaderAnswers
-from .shares.partition_manager import SharePartitionManager
-from .shares.state_requests import AskBroker, ask_over
-from .transactions.subsystem import TransactionSubsystem
 from .workers.no_workers import NoWorkers
 from .workers.readiness import why_workers_are_missing
 
 if TYPE_CHECKING:
-    from ..faults.agent.agent import Agent
-    from .faults.time_travel.commands import TimeCommands
+    from .faults.injection import FaultInjection
     from .workers.processes import Workers
 
 logger = logging.getLogger(__name__)
 
 METADATA_TIMEOUT_MS: Final = 60_000
-COMMAND_TIMEOUT_MS: Final = 10_000
 _LOOK_AGAIN_MS: Final = 100
 STOP_GRACE_SECONDS: Final = 1.0
 CATCH_UP_MS_MAX: Final = 600_000
 """After this time, replicas that lag behind no longer keep the broker from being ready."""
 SLOW_STEP_SECONDS: Final = 5.0
 """A shutdown step that takes longer is logged, because a supervisor may kill the process before it ends."""
-CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
-NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
-"""What only other brokers ask for."""
 
 
 class ServingAt(NamedTuple):
@@ -138,6 +85,9 @@ class ServingAt(NamedTuple):
 
 class BrokerServer:
     """Lives on one event loop. Call `start`, then `wait_for_stop`, then `stop`."""
+
+    components: BrokerComponents
+    """Exists once `start` has opened the logs."""
 
     def __init__(
         self,
@@ -169,22 +119,16 @@ class BrokerServer:
         self._log_dir_lost = log_dir_lost
         self._may_register = may_register
         self._workers = self._prepare_workers(testing)
-        self._agent: Agent | None = None
-        self._moved_time: TimeCommands | None = None
-        self._routes: Callable[[int, int], Routes] = plain_routes
-        self._make_service: Callable[..., BrokerService] = BrokerService
-        self._make_records: Callable[..., RecordsService] = RecordsService
-        if testing is not None:
-            self._prepare_testing(testing)
+        self._faults = self._prepare_faults(testing)
+        self._grpc = GrpcPorts(config)
         self._left_logs_open = False
         self._clock = ConfirmedClock(SystemClock(), settle_ms=config.retention_check_interval_ms)
         self._stop = asyncio.Event()
         self._failure: Exception | None = None
         self._claim: FolderClaims | None = None
-        self._held_port: list[socket.socket] = []
         self._has_controller = False
         self._has_log = False
-        self._has_services = False
+        self._has_components = False
         self._has_registered = False
         self._serving = False
         self._serving_since_ms = 0
@@ -192,8 +136,6 @@ class BrokerServer:
         self._watching: list[asyncio.Task[None]] = []
         self._kafka: KafkaListener | None = None
         self._kafka_ports: dict[str, int] = {}  # by the listeners' names
-        self._for_nodes: grpc.aio.Server | None = None  # None: other brokers connect to the port for clients
-        self._nodes_port = 0
 
     def _prepare_workers(self, testing: Path | None) -> Workers | NoWorkers:
         config = self._config
@@ -205,41 +147,12 @@ class BrokerServer:
             config.worker_ids, config.properties, self.request_stop, log_dir_lost=self._log_dir_lost, testing=testing
         )
 
-    def _prepare_testing(self, control_socket: Path) -> None:
-        """No other broker imports these modules."""
-        from ..faults.agent.agent import Agent
-        from .faults.grpc_service import ServiceWithFaults
-        from .faults.kafka_routes import RoutesWithFaults
-        from .faults.plain_service import RecordsWithFaults
+    def _prepare_faults(self, control_socket: Path | None) -> FaultInjection | None:
+        if control_socket is None:
+            return None
+        from .faults.injection import FaultInjection  # only a broker of a test cluster may import this
 
-        self._agent = Agent(self._config.node_id, control_socket, self._end_waits)
-        self._routes = partial(RoutesWithFaults, self._agent)
-        self._make_service = partial(ServiceWithFaults, self._agent)
-        self._make_records = partial(RecordsWithFaults, self._agent)
-
-    def _end_waits(self) -> None:
-        self._replica_manager.reader.end_waits()
-        self._share_manager.end_waits()
-
-    async def _start_testing(self, agent: Agent) -> None:
-        from .faults.group_commands import GroupCommands
-        from .faults.time_travel.commands import TimeCommands
-
-        groups = GroupCommands(self._groups)
-        agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
-        self._moved_time = TimeCommands(
-            agent,
-            config=self._config,
-            clock=self._clock,
-            image=lambda: self._metadata.image,
-            replicas=self._replica_manager,
-            groups=self._groups,
-            transactions=self._transactions.coordinator,
-            share_manager=self._share_manager,
-            is_connected=self._is_connected,
-        )
-        self._moved_time.start()
-        await agent.start()
+        return FaultInjection(self._config, control_socket)
 
     async def start(self) -> ServingAt:
         """Starts the broker, and returns the addresses that it listens on.
@@ -252,9 +165,9 @@ class BrokerServer:
         tls = config.grpc_security.tls
         certificates = None if tls is None else tls.open()
         claim = self.claim_folder()
-        self._hold_grpc_ports()
+        self._grpc.hold()
         if config.kafka is not None:
-            self._kafka = KafkaListener(config.kafka, self._routes)
+            self._kafka = KafkaListener(config.kafka, plain_routes if self._faults is None else self._faults.routes)
             self._kafka_ports = self._kafka.bind()
         self._controller = ControllerClient(config.controllers, self._clock, config.network, config.node_id)
         self._controller.on_behind = lambda: None if self._serving else self._on_waiting(CONTROLLERS_BEHIND)
@@ -266,90 +179,94 @@ class BrokerServer:
         await self._open_logs(claim, positions)
         if self._may_register is not None:
             await self._may_register()
-        connections = ConnectionWatch(config.grpc_limits, has_logins=config.grpc_security.sasl is not None)
-        self._logins = GrpcLogins(
-            config.grpc_security,
-            lambda: self._metadata.image,
-            self._clock,
-            lambda command, timeout_ms: self._admin_commands().submit(command, timeout_ms),
-            connections.logged_in,
-        )
-        self._grpc = broker_server(*self._guards(connections), connections_max=grpc_connections_max())
-        port = self._bind(certificates)
-        self._bind_for_nodes(port)
-        self._build_services(port, connections)
-        self._prepare_dynamic_config(certificates, connections)
-        self._has_services = True
-        await self._join_cluster(port)
-        self._workers.let_register(self._metadata.image)
-        if self._agent is not None:
-            await self._start_testing(self._agent)
-        if self._for_nodes is not None:
-            await self._for_nodes.start()
-        await self._grpc.start()
-        if self._kafka is not None:
-            await self._kafka.serve(self._kafka_context)
-        self._cut_off = CutOffWatch(
-            config.node_id, lambda: self._lifecycle.silent_s, lambda: self._metadata.image, config.network
-        )
-        self._watching.append(asyncio.create_task(self._cut_off.run(), name="cut-off-watch"))
-        self._watching.append(asyncio.create_task(self._peers.run(), name="peer-watch"))
-        self._watching.append(asyncio.create_task(connections.run(config.listen.host, port), name="connection-watch"))
-        self._serving = True
-        self._serving_since_ms = self._clock.monotonic_ms()
-        self._health.set_serving(True)
-        self._stall_watch.start()
-        self._lifecycle.ready_to_unfence()
+        self._build_components(certificates)
+        self._grpc.bind(self.components, certificates)
+        await self._join_cluster()
+        self._workers.let_register(self.components.image())
+        await self._serve()
         await self._workers.wait_until_serving()
         await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
         kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
         return ServingAt(
-            Address(config.listen.host, port),
+            Address(config.listen.host, self._grpc.port),
             {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
             any(gauge.is_full for gauge in self._log_dirs.gauges),
         )
 
-    def _guards(self, connections: ConnectionWatch) -> list[grpc.aio.ServerInterceptor]:
-        guards: list[grpc.aio.ServerInterceptor] = []
-        if self._logins.asks:
-            from .rpc.login_guard import LoginGuard
+    def _build_components(self, certificates: Certificates | None) -> None:
+        faults = self._faults
+        self.components = BrokerComponents(
+            self._config,
+            clock=self._clock,
+            file_system=self._file_system,
+            controller=self._controller,
+            log_dirs=self._log_dirs,
+            kafka=self._kafka,
+            certificates=certificates,
+            workers=self._workers,
+            on_fatal=self._fail,
+            on_replicas=self._on_replicas,
+            make_service=BrokerService if faults is None else faults.make_service,
+            make_records=RecordsService if faults is None else faults.make_records,
+        )
+        self.components.replica_manager.partitions.absent.are_lost = self._log_dir_lost
+        self._has_components = True
 
-            guards.append(LoginGuard(self._logins, connections.expel))
-        if self._config.authorization.enabled:
-            from .rpc.entry_guard import EntryGuard
-
-            guards.append(EntryGuard(lambda context: self._service.entries_max(context)))
-        return guards
+    async def _serve(self) -> None:
+        """Opens the listeners, and then asks the controllers to unfence the broker."""
+        config, components = self._config, self.components
+        if self._faults is not None:
+            await self._faults.start(components, self._clock)
+        await self._grpc.start()
+        if self._kafka is not None:
+            await self._kafka.serve(components.kafka_context)
+        self._cut_off = CutOffWatch(
+            config.node_id, lambda: components.lifecycle.silent_s, components.image, config.network
+        )
+        self._watching += (
+            asyncio.create_task(self._cut_off.run(), name="cut-off-watch"),
+            asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
+            asyncio.create_task(
+                components.connections.run(config.listen.host, self._grpc.port), name="connection-watch"
+            ),
+        )
+        self._serving = True
+        self._serving_since_ms = self._clock.monotonic_ms()
+        self._grpc.health.set_serving(True)
+        components.stall_watch.start()
+        components.lifecycle.ready_to_unfence()
 
     async def _await_brokers(self, count: int) -> None:
-        """Whoever starts a new local cluster then need not ask the brokers whether it is ready."""
-        while not all(self._metadata.image.is_active(BrokerId(number + 1)) for number in range(count)):
-            await self._metadata.wait_for(self._metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
+        """Waits until this many brokers are active, so that the starter of a local cluster need not poll them."""
+        components = self.components
+        while not all(components.metadata.image.is_active(BrokerId(number + 1)) for number in range(count)):
+            await components.metadata.wait_for(components.metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
 
     def metrics(self) -> Iterator[Family]:
         """All metrics of the broker. There are none before it has registered."""
         if not self._has_registered:
             return
-        yield from self._metrics.families()
+        yield from self.components.metrics.families()
 
     def not_ready(self) -> str | None:
         """What keeps this broker from serving clients, or None.
 
         After a start, that includes replicas that have not caught up with their leaders or are being repaired, for up
-        to ten minutes. So whoever restarts brokers one after another need only wait until each is ready. Damage that is
+        to ten minutes. So a rolling restart only has to wait until each broker is ready. Damage that is
         found later changes nothing: the broker serves all its other records.
         """
         if not self._serving:
             if self._has_controller and self._controller.are_controllers_behind:
                 return CONTROLLERS_BEHIND
             return "the broker is starting: it loads its logs or waits for the controllers"
-        if self._lifecycle.state is not BrokerState.RUNNING:
-            return f"the broker's state is: {self._lifecycle.state.value}"
-        image, broker_id = self._metadata.image, self._config.node_id
+        components = self.components
+        if components.lifecycle.state is not BrokerState.RUNNING:
+            return f"the broker's state is: {components.lifecycle.state.value}"
+        image, broker_id = components.metadata.image, self._config.node_id
         if not image.is_active(broker_id):
             return "the controllers have fenced the broker"
         if self._cut_off.is_cut_off:
-            return f"the broker is cut off: it has heard no active controller for {self._lifecycle.silent_s:.0f} s"
+            return f"the broker is cut off: it has heard no active controller for {components.lifecycle.silent_s:.0f} s"
         if not self._workers.are_serving:
             return "workers are starting: they load their logs or wait for the controllers"
         if (missing := why_workers_are_missing(image, broker_id, self._config.worker_ids)) is not None:
@@ -360,7 +277,7 @@ class BrokerServer:
             if self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
                 if behind:
                     return f"{behind} replicas have yet to catch up with their leaders"
-                if damaged := self._replica_manager.partitions.problems.count_under_repair(image):
+                if damaged := components.replica_manager.partitions.problems.count_under_repair(image):
                     return f"{damaged} damaged replicas are being repaired from other brokers"
                 if workers := self._workers.behind:
                     return f"the worker {min(workers)} has yet to catch up or to repair damage; see `klamm status`"
@@ -374,24 +291,8 @@ class BrokerServer:
         """
         if self._claim is None:
             self._claim = FolderClaims(self._file_system, list(map(str, self._config.log_dirs)), self._config.node_id)
-            self._claim.check_purpose(is_for_tests=self._agent is not None)
+            self._claim.check_purpose(is_for_tests=self._faults is not None)
         return self._claim
-
-    def _hold_grpc_ports(self) -> None:
-        """Keeps the ports for gRPC free until the logs are loaded. If gRPC bound them now, it would accept connections
-        and not answer them.
-
-        :raises KafkaError: the port cannot be used.
-        """
-        for listen in filter(None, (self._config.listen, self._config.listen_for_nodes)):
-            try:
-                self._held_port += hold_port(listen.host, listen.port) if listen.port else []
-            except OSError as error:
-                if error.errno in (errno.EADDRINUSE, errno.EACCES):
-                    raise _port_refused(listen) from error
-                # Anything else is for gRPC to decide, which needs only one of the host's addresses.
-        if not can_share_held_port():
-            release_port(self._held_port)
 
     async def _confirm_cluster(self, claim: FolderClaims) -> dict[str, int]:
         """Returns how far each folder has seen the metadata.
@@ -464,295 +365,13 @@ class BrokerServer:
             return None
         return start.result()
 
-    def _bind(self, certificates: Certificates | None) -> int:
-        tls = self._config.grpc_security.tls
-        require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
-        try:
-            return open_port(self._grpc, str(self._config.listen), certificates, require_client=require_client)
-        except RuntimeError as error:
-            raise _port_refused(self._config.listen) from error
-        finally:
-            release_port(self._held_port)
-
-    def _bind_for_nodes(self, grpc_port: int) -> None:
-        """Keeps what brokers say to each other away from the port for clients, if they have a way of their own.
-
-        :raises KafkaError: the way cannot be used
-        """
-        config = self._config
-        listen = config.listen_for_nodes
-        if listen is None:
-            if config.network.socket_dir is None:
-                return
-            listen = Address(config.listen.host, grpc_port)  # sockets are named after this port
-        self._for_nodes = node_server(config.network, connections_max=node_connections_max())
-        try:
-            self._nodes_port = open_node_port(self._for_nodes, str(listen), config.network)
-        except SocketDirectoryError as error:
-            raise KafkaError(f"cannot listen for other nodes: {error}") from error
-        except RuntimeError as error:
-            raise _port_refused(listen) from error
-
-    def _build_services(self, port: int, connections: ConnectionWatch) -> None:
-        config = self._config
-        self._lifecycle = BrokerLifecycle(
-            self._controller,
-            self._clock,
-            heartbeat_interval_ms=config.heartbeat_interval_ms,
-            on_fatal=self._fail,
-            disk=lambda: self._log_dirs.disk_report(config.node_id),
-            problems=lambda: self._replica_manager.partitions.problems.summary(),
-            fill_heartbeat=self._fill_heartbeat,
-        )
-        self._stall_watch = StallWatch(
-            config.node_id,
-            lambda: self._lifecycle.last_heartbeat,
-            self._controller.addresses,
-            self._clock,
-            config.network,
-            grace_ms=config.stall_grace_ms,
-        )
-        for manager in self._log_dirs.managers:
-            manager.disk.on_change = self._lifecycle.send_heartbeat
-        forwarding = ForwardingService()
-        self._transactions = TransactionSubsystem(
-            config.node_id, lambda: self._metadata.image, forwarding, self._clock, config.network
-        )
-        self._replica_manager = ReplicaManager(
-            broker_id=config.node_id,
-            log_dirs=self._log_dirs,
-            clock=self._clock,
-            broker_epoch=lambda: self._lifecycle.broker_epoch,
-            submit=self._submit,
-            config=ReplicaConfig(
-                replica_lag_time_max_ms=config.replica_lag_time_max_ms,
-                topic_defaults=config.topic_defaults,
-                validates_records=config.validates_records,
-                high_watermark_delay_ms=PROMPT_DELAY_MS if config.rack_aware_fetch else HIGH_WATERMARK_DELAY_MS,
-            ),
-            on_fatal=self._fail,
-            in_touch=lambda: self._lifecycle.is_in_touch,
-            full_brokers=lambda: self._lifecycle.full_brokers,
-            verifier=self._transactions.verifier,
-            transport=GrpcReplicaTransport(config.network),
-        )
-        for kind, note in config.openings.items() if config.worker_of is None else ():
-            self._replica_manager.partitions.problems.report("", NONE_ID, kind, note)
-        self._prepare_elections()
-        self._prepare_log_dirs()
-        self._metadata = MetadataFollower(
-            self._controller,
-            self._on_metadata,
-            broker_id=config.node_id,
-            on_fatal=self._fail,
-            cluster_id=self._log_dirs.cluster_id,
-            before_image=self._metadata_store.note,
-            are_logs_ahead=self._replica_manager.partitions.are_logs_ahead,
-        )
-        self._metadata.add_listener(self._lifecycle.metadata_applied)
-        commands = self._admin_commands()
-        producer_ids = ProducerIds(config.node_id, lambda: self._lifecycle.broker_epoch, self._controller)
-        self._forwarder = Forwarder(
-            config.node_id,
-            lambda: self._metadata.image,
-            forwarding,
-            self._replica_manager,
-            producer_ids.next_id,
-            config.network,
-        )
-        ask_broker = partial(ask_over, self._forwarder.links)
-        self._groups = GroupCoordinator(
-            broker_id=config.node_id,
-            config=config.groups,
-            logs=ReplicaStateLogs(self._replica_manager, self._clock),
-            submit=commands.submit,
-            clock=self._clock,
-            on_fatal=self._fail,
-            is_connected=self._is_connected,
-            ask_broker=ask_broker,
-        )
-        self._build_share_manager(ask_broker, commands)
-        self._transactions.build(
-            config=config.transactions,
-            appender=self._replica_manager.appender,
-            end_group_transaction=self._groups.end_transaction,
-            logs=ReplicaStateLogs(self._replica_manager, self._clock),
-            submit=commands.submit,
-            producer_ids=producer_ids,
-            on_fatal=self._fail,
-        )
-        self._register_services(commands, producer_ids, connections)
-
-    def _build_share_manager(self, ask_broker: AskBroker, commands: AdminCommands) -> None:
-        self._share_manager = SharePartitionManager(
-            replicas=self._replica_manager,
-            store=CoordinatorStore(
-                self._groups.coordinator_of, ask_broker, self._groups.write_share_state, self._clock
-            ),
-            forwarder=self._forwarder,
-            submit=commands.submit,
-            settings=self._groups.settings.of,
-            image=lambda: self._metadata.image,
-            clock=self._clock,
-            sessions_max=self._config.groups.share.max_share_sessions,
-            on_fatal=self._fail,
-        )
-        self._metadata.add_listener(self._share_manager.metadata_applied)
-        answers = LeaderAnswers(self._replica_manager, self._share_manager, lambda: self._metadata.image)
-        self._forwarder.service.handlers["share_state"] = StateService(self._groups, answers).handle
-
-    def _prepare_dynamic_config(self, certificates: Certificates | None, connections: ConnectionWatch) -> None:
-        parts = ReconfigurableParts(self._kafka, certificates, connections, self._log_dirs, self._groups)
-        self._dynamic = DynamicConfig(self._config, parts.prepare, self._replica_manager.partitions.problems)
-
-    def _prepare_log_dirs(self) -> None:
-        log_dirs = self._log_dirs
-        folders = [manager.folder for manager in log_dirs.working]
-        self._metadata_store = MetadataStore(self._file_system, *folders)
-        log_dirs.on_failure += (self._metadata_store.leave_out, lambda _: self._lifecycle.send_heartbeat())
-        if log_dirs.failures:
-            log_dirs.former_replicas = read_replicas(self._file_system, folders, self._config.node_id)
-        self._replica_manager.partitions.absent.are_lost = self._log_dir_lost
-
-    def _prepare_elections(self) -> None:
-        partitions = self._replica_manager.partitions
-        partitions.leaderless.on_unsent = self._lifecycle.send_heartbeat
-        probe = partial(probe_broker, network=self._config.network)
-        self._peers = PeerWatch(
-            self._config.node_id, lambda: self._metadata.image, partitions.unconnected_leaders, probe
-        )
-
-    def _fill_heartbeat(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
-        self._replica_manager.partitions.leaderless.fill(heartbeat, is_first)
-        self._peers.fill(heartbeat)
-
-    def _is_connected(self, connection_id: int) -> bool:
-        return self._kafka is not None and self._kafka.is_connected(connection_id)
-
-    async def _on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Applies new metadata.
-
-        What other brokers now coordinate is given up first, so that clients need not wait for replicas.
-        """
-        self._groups.resign(new)
-        self._transactions.coordinator.resign(new)
-        await self._replica_manager.partitions.on_metadata(old, new)
-        await self._groups.on_metadata(old, new)
-        await self._transactions.on_metadata(old, new)
-        await self._dynamic.on_metadata(new)
-        if self._on_replicas is not None:
-            self._on_replicas(len(self._log_dirs.logs))
-
-    async def _submit(self, command: Command) -> CommandResponse:
-        return await self._controller.submit(command, timeout_ms=COMMAND_TIMEOUT_MS)
-
-    def _admin_commands(self) -> AdminCommands:
-        config = self._config
-        describer = ConfigDescriber(
-            config.node_id, BROKER_DEFINITION, config.properties, log_levels, lambda: self._dynamic.rejected
-        )
-        return AdminCommands(
-            broker_id=config.node_id,
-            controller=self._controller,
-            image=lambda: self._metadata.image,
-            wait_for_metadata=self._metadata.wait_for,
-            configs=describer,
-            config_changes=ConfigChanges(
-                describer, lambda settings: self._dynamic.check(settings), self._workers.set_log_levels
-            ),
-            auto_create_topics=config.auto_create_topics,
-        )
-
-    def _register_services(
-        self, commands: AdminCommands, producer_ids: ProducerIds, connections: ConnectionWatch
-    ) -> None:
-        config = self._config
-        authorizer = Authorizer(config.authorization, lambda: self._metadata.image, self._clock)
-        self._metadata.add_listener(authorizer.metadata_applied)
-        quotas = ClientQuotas(lambda: self._metadata.image, self._clock)
-        warnings = ClientWarnings(self._clock)
-        self._service = self._make_service(
-            commands,
-            self._replica_manager,
-            producer_ids,
-            self._groups,
-            self._transactions.coordinator,
-            self._transactions.writer,
-            authorizer,
-            quotas,
-            self._logins,
-            warnings,
-            connections.expel,
-            Listeners(connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
-        )
-        broker_pb2_grpc.add_BrokerServicer_to_server(self._service, self._grpc)
-        if self._for_nodes is not None and config.network.socket_dir is not None:
-            # The user of the nodes needs no login on their machine: `klamm up` and `klamm status` ask here.
-            broker_pb2_grpc.add_BrokerServicer_to_server(self._service, self._for_nodes)
-        new_topics = NewTopics(config.node_id, self._clock, partial(ask_leaders, network=config.network))
-        self._metadata.add_listener(new_topics.metadata_applied)
-        self._kafka_context = BrokerContext(
-            broker_id=config.node_id,
-            config=config,
-            clock=self._clock,
-            admin=commands,
-            replica_manager=self._replica_manager,
-            lost_leaders=self._replica_manager.partitions.lost_leaders,
-            new_topics=new_topics,
-            log_dirs=self._log_dirs,
-            producer_ids=producer_ids,
-            groups=self._groups,
-            share_manager=self._share_manager,
-            transactions=self._transactions.coordinator,
-            marker_writer=self._transactions.writer,
-            verifier=self._transactions.verifier,
-            authorizer=authorizer,
-            quotas=quotas,
-            client_warnings=warnings,
-            fetch_sessions=fetch_sessions(config.fetch_sessions_max),
-            login_counts=self._logins.counts,
-        )
-        if self._agent is not None:
-            from .faults.client_evidence import ClientEvidence
-
-            ClientEvidence(self._agent, self._kafka_context, self._is_connected)
-        self._metrics = BrokerMetrics(
-            lifecycle=self._lifecycle,
-            partitions=self._replica_manager.partitions,
-            log_dirs=self._log_dirs,
-            groups=self._groups,
-            share_manager=self._share_manager,
-            request_times=self._kafka_context.request_times,
-            fetch_sessions=self._kafka_context.fetch_sessions,
-            connections=dict if self._kafka is None else self._kafka.connection_counts,
-            remote_offsets=RemoteOffsets(lambda: self._metadata.image, config.network),
-            client_warnings=warnings,
-            per_partition=config.monitoring.per_partition,
-            security=partial(security_families, config.listeners_with_logins, self._logins.counts, authorizer),
-        )
-        self._register_records()
-        for_nodes = self._for_nodes or self._grpc
-        partitions = self._replica_manager.partitions
-        ReplicationServicer(partitions.streams, partitions.get, lambda: not self._lifecycle.silent_s).add_to(for_nodes)
-        forwarding_pb2_grpc.add_ForwardingServicer_to_server(self._forwarder.service, for_nodes)
-        self._health = add_standard_services(
-            self._grpc, CLIENT_SERVICES if self._for_nodes is not None else (*CLIENT_SERVICES, *NODE_SERVICES)
-        )
-
-    def _register_records(self) -> None:
-        self._jobs = JobStreams(self._forwarder, self._groups, self._share_manager)
-        self._metadata.add_listener(self._jobs.metadata_applied)
-        times = self._kafka_context.request_times
-        self._records = self._make_records(self._service, self._forwarder, self._jobs, self._clock, times)
-        records_pb2_grpc.add_RecordsServicer_to_server(self._records, self._grpc)
-
-    async def _join_cluster(self, port: int) -> None:
+    async def _join_cluster(self) -> None:
         """Registers, then waits until this broker has applied the metadata with its own registration (rule 20)."""
-        config = self._config
-        endpoints = {GRPC_LISTENER: _endpoint(config.advertised or config.listen, port)}
+        config, components = self._config, self.components
+        endpoints = {GRPC_LISTENER: _endpoint(config.advertised or config.listen, self._grpc.port)}
         if config.listen_for_nodes is not None:
             endpoints[NODES_LISTENER] = _endpoint(
-                config.advertised_for_nodes or config.listen_for_nodes, self._nodes_port
+                config.advertised_for_nodes or config.listen_for_nodes, self._grpc.nodes_port
             )
         for each in () if config.kafka is None else config.kafka.listeners:
             endpoints[each.name] = _endpoint(each.advertised or each.listen, self._kafka_ports[each.name])
@@ -767,7 +386,7 @@ class BrokerServer:
             worker_of=config.worker_of,
         )
         try:
-            cluster_id = await self._lifecycle.start(
+            cluster_id = await components.lifecycle.start(
                 registration,
                 self._log_dirs.previous_broker_epoch,
                 killed_broker_epoch=self._log_dirs.killed_broker_epoch,
@@ -781,26 +400,30 @@ class BrokerServer:
         self._has_registered = True
         self._controller.cluster_id_expected = cluster_id
         self._log_dirs.set_cluster_id(cluster_id)
-        await self._replica_manager.start()
-        await self._groups.start()
-        await self._transactions.coordinator.start()
-        registered = self._lifecycle.broker_epoch + 1
-        await self._metadata.start(registered)
-        while not await self._metadata.wait_for(registered, METADATA_TIMEOUT_MS):
+        await components.replica_manager.start()
+        await components.groups.start()
+        await components.transactions.coordinator.start()
+        registered = components.lifecycle.broker_epoch + 1
+        await components.metadata.start(registered)
+        while not await components.metadata.wait_for(registered, METADATA_TIMEOUT_MS):
             if not self._controller.are_controllers_behind:
                 raise KafkaError(
                     "the controllers registered this broker but did not send the cluster metadata; see their logs"
                 )
-        self._replica_manager.partitions.set_aside_strays(self._metadata.image)
+        components.replica_manager.partitions.set_aside_strays(components.metadata.image)
         # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
-        while self._replica_manager.partitions.absent.are_being_given_up(self._metadata.image):
-            await self._metadata.wait_for(self._metadata.image.end_offset + 1, _LOOK_AGAIN_MS)
+        while components.replica_manager.partitions.absent.are_being_given_up(components.metadata.image):
+            await components.metadata.wait_for(components.metadata.image.end_offset + 1, _LOOK_AGAIN_MS)
         await self._publish_file_settings()
 
     async def _publish_file_settings(self) -> None:
-        config = self._config
+        config, components = self._config, self.components
         own = FileSettings(
-            config.node_id, config.cluster_wide, lambda: self._lifecycle.broker_epoch, self._controller, self._metadata
+            config.node_id,
+            config.cluster_wide,
+            lambda: components.lifecycle.broker_epoch,
+            self._controller,
+            components.metadata,
         )
         await own.publish()
         if own.settings:
@@ -839,8 +462,8 @@ class BrokerServer:
             await self._workers.wait_until_ended()
 
     async def _stop_this_process(self) -> None:
-        if not self._has_services:
-            release_port(self._held_port)
+        if not self._has_components:
+            await self._grpc.stop(0)
             if self._kafka is not None:
                 await self._kafka.stop(0)
             if self._has_log:
@@ -850,43 +473,42 @@ class BrokerServer:
             if self._has_controller:
                 await self._controller.close()
             return
+        components = self.components
         for task in self._watching:
             await end_tasks(task)
-        if self._moved_time is not None:
-            await self._moved_time.stop()
+        if self._faults is not None:
+            await self._faults.stop_time_travel()
         clean = self._failure is None and self._serving
         if clean:
-            await self._lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)
+            await components.lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)
         if self._serving:
-            self._health.set_serving(False)
-            self._jobs.shutdown()
+            self._grpc.health.set_serving(False)
+            components.jobs.shutdown()
         # This comes first, because new metadata would make this broker write to logs that are being closed.
         with _logged_if_slow("metadata"):
-            await self._metadata.stop()
-            await self._metadata_store.close()
-            await self._metrics.close()
+            await components.metadata.stop()
+            await components.metadata_store.close()
+            await components.metrics.close()
         with _logged_if_slow("transactions"):
-            await self._transactions.shutdown()
+            await components.transactions.shutdown()
         with _logged_if_slow("groups"):
-            await self._share_manager.shutdown()
-            await self._groups.shutdown()
+            await components.share_manager.shutdown()
+            await components.groups.shutdown()
         with _logged_if_slow("replicas"):
-            await self._replica_manager.shutdown()
+            await components.replica_manager.shutdown()
         if self._kafka is not None:
             with _logged_if_slow("kafka_listener"):
                 await self._kafka.stop(STOP_GRACE_SECONDS)
         with _logged_if_slow("grpc_server"):
-            await self._service.shutdown()
-            await self._forwarder.close()
+            await components.service.shutdown()
+            await components.forwarder.close()
             await self._grpc.stop(STOP_GRACE_SECONDS)
-            if self._for_nodes is not None:
-                await self._for_nodes.stop(STOP_GRACE_SECONDS)
-            await self._transactions.close()
-        if self._agent is not None:
-            await self._agent.stop()
+            await components.transactions.close()
+        if self._faults is not None:
+            await self._faults.stop()
         with _logged_if_slow("heartbeats"):
-            self._stall_watch.stop()
-            await self._lifecycle.stop()
+            components.stall_watch.stop()
+            await components.lifecycle.stop()
         with _logged_if_slow("logs"):
             await self._close_logs(clean)
         await self._controller.close()
@@ -901,7 +523,7 @@ class BrokerServer:
             await self._log_dirs.shutdown_unused()
         else:
             clean = clean and self._failure is None  # a disk may have failed since
-            epoch = self._lifecycle.broker_epoch if clean else None
+            epoch = self.components.lifecycle.broker_epoch if clean else None
             self._left_logs_open = not await self._log_dirs.shutdown(clean=clean, broker_epoch=epoch) and clean
 
 
@@ -915,13 +537,6 @@ def _logged_if_slow(step: str) -> Iterator[None]:
         yield
     finally:
         warning.cancel()
-
-
-def _port_refused(listen: Address) -> KafkaError:
-    return KafkaError(
-        f"cannot listen on {listen}: the port is in use or not allowed, or the address does not belong to this "
-        "machine; free the port, or choose another address in `listeners`"
-    )
 
 
 def _endpoint(address: Address, port: int) -> Endpoint:

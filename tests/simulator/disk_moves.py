@@ -20,7 +20,7 @@ def move_to_disk(world: ClusterWorld, random: Random) -> None:
     """Moves most replicas of each broker, also those of internal topics, or cancels their moves."""
     for node in world.brokers.values():
         if node.serving and node.server is not None:
-            names = sorted(node.server._replica_manager.partitions.by_name)
+            names = sorted(node.server.components.replica_manager.partitions.by_name)
             wanted = {TopicPartition(*name): random.choice(LOG_DIRS) for name in names}
             _ask(world, node.broker_id, wanted)
 

@@ -36,7 +36,9 @@ CLEAN_MARKER: Final = "/simulated/broker/.kafka_cleanshutdown"
 def image_of(world: ClusterWorld) -> MetadataImage:
     """The newest metadata image of any running controller or broker."""
     images = [node.server._machine.image for node in world.controllers.values() if node.server is not None]
-    images += [broker.server._metadata.image for broker in world.brokers.values() if broker.serving and broker.server]
+    images += [
+        broker.server.components.metadata.image for broker in world.brokers.values() if broker.serving and broker.server
+    ]
     return max(images, key=lambda image: image.end_offset, default=MetadataImage.empty())
 
 
@@ -510,7 +512,7 @@ def delete_records(world: ClusterWorld, random: Random) -> None:
     before_offset = random.choice((-1, -1, random.randrange(40)))
     world.transcript.note(f"delete_records t-0 before={before_offset}")
     deletions = [RecordDeletion(TopicPartition("t", 0), before_offset)]
-    work = leader.server._replica_manager.delete_records(deletions, 3_000)
+    work = leader.server.components.replica_manager.delete_records(deletions, 3_000)
     world.tasks.append(leader.process.run(lambda: world.loop.create_task(work)))
 
 
@@ -653,5 +655,5 @@ def _has_failed_log(node: BrokerNode) -> bool:
     assert node.server is not None
     if node.server._log_dirs.failures:  # one that failed at the start has no logs
         return True
-    partitions = node.server._replica_manager.partitions.by_key.values()
+    partitions = node.server.components.replica_manager.partitions.by_key.values()
     return any(partition.failure is not None or partition.log.failure is not None for partition in partitions)

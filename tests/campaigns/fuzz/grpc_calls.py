@@ -119,7 +119,11 @@ async def attack_grpc(target: Target, vocabulary: Vocabulary, calls: int, seed: 
 async def _call(target: Target, method: MethodDescriptor, messages: Messages) -> str | None:
     """Returns what went wrong."""
     sent, context = messages.for_call(method), _EndingCall()
-    service = target.server._records if method.containing_service.name == "Records" else target.server._service
+    service = (
+        target.server.components.records
+        if method.containing_service.name == "Records"
+        else target.server.components.service
+    )
     call: Callable[..., Any] = getattr(service, method.name)
     response = call(_stream(sent) if method.client_streaming else sent[0], context)
     try:

@@ -107,7 +107,7 @@ class Target:
         """Creates users, rights and topics. Runs in the broker's process, as everything after it."""
         kafka = self.server._kafka
         assert kafka is not None
-        self.listener, self.context = kafka, self.server._kafka_context
+        self.listener, self.context = kafka, self.server.components.kafka_context
         self.listener.limits.log = _Log(self)  # type: ignore[misc,assignment]
         (acceptor,) = self.listener._servers
         self._new_connection: Callable[[], Connection] = acceptor._new_connection  # type: ignore[attr-defined]

@@ -192,7 +192,7 @@ class Oracles:
         for node in self.world.brokers.values():
             server = serving_server(node)
             if server is not None:
-                for shard in server._groups._shards.values():
+                for shard in server.components.groups._shards.values():
                     self.check_offsets(node.broker_id, shard)
         self.transactions.finish()
         self.findings.raise_first()
@@ -356,7 +356,7 @@ class Oracles:
             server = serving_server(node) if node.running else None
             if server is None:
                 continue
-            for shard in server._groups._shards.values():
+            for shard in server.components.groups._shards.values():
                 for group_id, entry in shard.entries.items():
                     if isinstance(entry.machine, ConsumerGroup):
                         state = entry.machine._state
@@ -613,7 +613,7 @@ class Oracles:
         if registered.incarnation_id in self._incarnations:
             return True  # the same process, which has its whole log
         self._incarnations.add(registered.incarnation_id)
-        registration = None if server is None else server._lifecycle._registration
+        registration = None if server is None else server.components.lifecycle._registration
         if registration is None or registration.incarnation_id != registered.incarnation_id:
             return True  # that process has ended; the next one registers too
         return self._was_clean.get(broker_id, True)

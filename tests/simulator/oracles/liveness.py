@@ -46,8 +46,8 @@ def _brokers(world: ClusterWorld) -> str | None:
             return f"{node.name} does not serve"
         if not image.is_active(node.broker_id):  # type: ignore[arg-type]
             return f"{node.name} is not active: {image.brokers.get(node.broker_id)}"  # type: ignore[call-overload]
-        if server._metadata.image.end_offset != image.end_offset:
-            return f"{node.name} acts on metadata up to {server._metadata.image.end_offset} of {image.end_offset}"
+        if server.components.image().end_offset != image.end_offset:
+            return f"{node.name} acts on metadata up to {server.components.image().end_offset} of {image.end_offset}"
     return None
 
 
@@ -90,7 +90,7 @@ def _groups(world: ClusterWorld, is_beyond_help: Callable[[PartitionImage], bool
     topic = _image(world).topics.get(OFFSETS_TOPIC)
     for node in world.brokers.values():
         server = serving_server(node)
-        for shard in () if server is None else server._groups._shards.values():
+        for shard in () if server is None else server.components.groups._shards.values():
             if topic is not None and is_beyond_help(topic.partitions[shard.log.partition]):
                 continue  # nobody can read the records of its groups
             if shard.state is not ShardState.ACTIVE:

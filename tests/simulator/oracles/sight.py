@@ -33,13 +33,13 @@ def current_node_id() -> int:
 def serving_server(node: BrokerNode) -> BrokerServer | None:
     """The broker's server object, once it has started."""
     server = node.server
-    return server if server is not None and server._has_services else None
+    return server if server is not None and server._has_components else None
 
 
 def replicas(node: BrokerNode) -> tuple[Partition, ...]:
     """The replicas on a running broker."""
     server = serving_server(node)
-    return () if server is None else tuple(server._replica_manager.partitions.by_key.values())
+    return () if server is None else tuple(server.components.replica_manager.partitions.by_key.values())
 
 
 def problems_of(node: Node) -> list[Problem]:
@@ -47,13 +47,13 @@ def problems_of(node: Node) -> list[Problem]:
     if isinstance(node, ControllerNode):
         return [] if node.server is None else node.server._problems.current()
     server = serving_server(node) if isinstance(node, BrokerNode) else None
-    return [] if server is None else server._replica_manager.partitions.problems.current()
+    return [] if server is None else server.components.replica_manager.partitions.problems.current()
 
 
 def acts_on(node: BrokerNode) -> int:
     """The end of the metadata that the broker acts on; -1 if there is none."""
     server = serving_server(node)
-    return -1 if server is None else int(server._metadata.image.end_offset)
+    return -1 if server is None else int(server.components.metadata.image.end_offset)
 
 
 def leader_view(partition: Partition, run: int) -> LeaderView | None:

@@ -28,7 +28,7 @@ def holders(world: ClusterWorld) -> list[int]:
     return [
         broker_id
         for broker_id, node in world.brokers.items()
-        if node.server is not None and node.server._replica_manager.partitions.get("orders", 0) is not None
+        if node.server is not None and node.server.components.replica_manager.partitions.get("orders", 0) is not None
     ]
 
 
@@ -90,7 +90,7 @@ def test_rule_39_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -
         await world.until(lambda: holders(world) == [2], "the move is taken back")
         server = world.brokers[1].server
         assert server is not None
-        (kept,) = await server._replica_manager.log_dirs.set_aside_folders.entries()
+        (kept,) = await server.components.replica_manager.log_dirs.set_aside_folders.entries()
         assert (kept.reason, kept.first_offset, kept.end_offset) == ("precaution", 0, 20)
 
     simulate(4, main)

@@ -49,7 +49,7 @@ async def start(world: ClusterWorld) -> None:
 def problems_of(world: ClusterWorld, broker_id: int) -> ReplicaProblems:
     server = world.brokers[broker_id].server
     assert server is not None
-    return server._replica_manager.partitions.problems
+    return server.components.replica_manager.partitions.problems
 
 
 async def seen_at_broker_1(world: ClusterWorld, condition: Callable[[ClusterInfo], bool]) -> ClusterInfo:
@@ -189,7 +189,7 @@ def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatc
         assert server is not None
         await seen_at_broker_1(world, lambda cluster: not any(each.fenced for each in cluster.brokers))
         await world.until(
-            lambda: all(2 in each.isr for _, each in server._metadata.image.partitions()), "it is in sync"
+            lambda: all(2 in each.isr for _, each in server.components.metadata.image.partitions()), "it is in sync"
         )
         problems_of(world, 2).report("orders", 0, ProblemKind.DAMAGED, "It is being repaired.")
         assert server.not_ready() == "1 damaged replicas are being repaired from other brokers"

@@ -56,7 +56,7 @@ def logs(world: ClusterWorld) -> dict[str, int]:
 def state(world: ClusterWorld, topic: str, partition: int) -> PartitionImage:
     server = world.brokers[2].server
     assert server is not None
-    return server._metadata.image.topics[topic].partitions[partition]
+    return server.components.metadata.image.topics[topic].partitions[partition]
 
 
 async def stop(world: ClusterWorld, broker_id: int) -> None:
@@ -124,7 +124,7 @@ def test_rule_46_the_last_replica_in_sync_does_not_lead_from_a_failed_disk(is_ba
         await send(world, "pair", 0)
         server, disk = world.brokers[2].server, world.brokers[2].disk
         assert server is not None
-        server._replica_manager.partitions.by_name["pair", 0].log.storage.fail("the first sign")
+        server.components.replica_manager.partitions.by_name["pair", 0].log.storage.fail("the first sign")
         await asyncio.sleep(1)  # with nobody else, it leads on
         disk.dead_folders.add(FIRST)
         await world.until(lambda: state(world, "pair", 0).leader is None, "it gives up the leadership")

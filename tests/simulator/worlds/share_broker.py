@@ -57,7 +57,7 @@ class SimulatedLink:
 
 
 class ShareBroker(TransactionBroker):
-    """One broker, put together as in `broker/server.py`."""
+    """One broker, put together as in `broker/components.py`."""
 
     world: ShareWorld
     forwarder: Forwarder

@@ -139,7 +139,7 @@ class TransactionBroker(SimulatedBroker):
         self.serves = True
 
     async def apply(self, manager: ReplicaManager, old: MetadataImage, new: MetadataImage) -> None:
-        """In the order of `broker/server.py`."""
+        """In the order of `broker/components.py`."""
         self._marker_sender.metadata_changed(new)
         self.transactions.resign(new)
         self.groups.resign(new)

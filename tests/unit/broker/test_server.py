@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from klamm.broker.config import BrokerConfig
+from klamm.broker.grpc_ports import GrpcPorts
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.server import BrokerServer
@@ -70,13 +71,17 @@ def stopped(
             if call == hangs_in:
                 await asyncio.wait_for(logged.wait(), 10)
 
-        names = "lifecycle transactions groups replica_manager kafka service grpc metadata metrics"
-        for name in (*names.split(), "metadata_store", "log_dirs", "controller", "share_manager", "forwarder"):
+        components: Any = SimpleNamespace(
+            stall_watch=SimpleNamespace(stop=lambda: None), jobs=SimpleNamespace(shutdown=lambda: None)
+        )
+        names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
+        for name in (*names.split(), "forwarder"):
+            setattr(components, name, Recorder(name, calls, on_call))
+        for name in ("kafka", "grpc", "log_dirs", "controller"):
             setattr(server, f"_{name}", Recorder(name, calls, on_call))
-        server._stall_watch = SimpleNamespace(stop=lambda: None)  # type: ignore[assignment]
-        server._jobs = SimpleNamespace(shutdown=lambda: None)  # type: ignore[assignment]
-        server._health = Health(())
-        server._has_log = server._has_services = server._has_registered = True
+        server.components = components
+        server._grpc.health = Health(())
+        server._has_log = server._has_components = server._has_registered = True
         server._serving = serving
         server.request_stop()
         try:
@@ -97,11 +102,10 @@ def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: P
     )
 
     async def main() -> None:
-        server = BrokerServer(BrokerConfig.load(path))
-        server._bind_for_nodes(9192)
-        assert server._for_nodes is not None
-        assert server._nodes_port not in (0, 9192)
-        await server._for_nodes.stop(None)
+        ports = GrpcPorts(BrokerConfig.load(path))
+        assert ports._bind_for_nodes() is not None
+        assert ports.nodes_port not in (0, 9192)
+        await ports.stop(0)
 
     asyncio.run(main())
 
@@ -113,14 +117,14 @@ def test_rule_26_leaderships_are_handed_over_first_and_the_clean_marker_comes_la
     assert server.failure is None
 
 
-def test_rule_26_the_kafka_listener_closes_when_who_waits_has_been_answered(tmp_path: Path) -> None:
+def test_rule_26_the_kafka_listener_closes_after_waiting_requests_were_answered(tmp_path: Path) -> None:
     _, calls = stopped(tmp_path)
     stop = calls.index("kafka.stop")
     assert calls.index("lifecycle.controlled_shutdown") < calls.index("groups.shutdown") < stop
     assert calls.index("replica_manager.shutdown") < stop < calls.index("log_dirs.shutdown broker_epoch=7 clean=True")
 
 
-def test_rule_26_streams_end_when_who_waits_has_been_answered(tmp_path: Path) -> None:
+def test_rule_26_streams_end_after_waiting_requests_were_answered(tmp_path: Path) -> None:
     """Streams end before the server stops: it would give open streams all the time that is allowed."""
     _, calls = stopped(tmp_path)
     assert calls.index("replica_manager.shutdown") < calls.index("service.shutdown") < calls.index("grpc.stop")
@@ -222,16 +226,16 @@ def test_a_broker_that_is_stopped_before_its_start_does_not_begin(tmp_path: Path
     assert not (tmp_path / "data").exists()
 
 
-def test_a_start_that_fails_while_it_is_called_off_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_that_fails_while_it_is_cancelled_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         server = a_broker(tmp_path)
         loop = asyncio.get_running_loop()
-        called_off = threading.Event()
+        cancelled = threading.Event()
 
         def fails(*_: object, **__: object) -> None:
             loop.call_soon_threadsafe(server.request_stop)
-            loop.call_soon_threadsafe(loop.call_later, 0.01, called_off.set)
-            assert called_off.wait(10)
+            loop.call_soon_threadsafe(loop.call_later, 0.01, cancelled.set)
+            assert cancelled.wait(10)
             raise LogDirectoryError("the disk is gone")
 
         monkeypatch.setattr(LogManager, "open", fails)

@@ -35,7 +35,7 @@ class ReportOracle:
     def _heartbeat_made(self, heartbeat: BrokerHeartbeat, **_: Any) -> None:
         server = self._world.brokers[heartbeat.broker_id].server
         if server is not None:
-            problems = server._replica_manager.partitions.problems.summary()
+            problems = server.components.replica_manager.partitions.problems.summary()
             self._when_sent.setdefault((heartbeat.broker_epoch, heartbeat.clock.monotonic_ms), []).append(problems)
 
     def _heartbeat_taken(self, _: None, driver: SessionDriver, stream: SessionStream, sent: BrokerHeartbeat) -> None:

@@ -76,7 +76,7 @@ class CoordinatorProgress:
         server = serving_server(self._world.brokers[partition.leader.host.broker_id])
         if server is None:
             return None
-        coordinator = server._groups if topic == OFFSETS_TOPIC else server._transactions.coordinator
+        coordinator = server.components.groups if topic == OFFSETS_TOPIC else server.components.transactions.coordinator
         return coordinator._shards.get(partition.state.partition)
 
     def _rebalances(self, shard: Shard[Any], key: TopicIdPartition, _: MetadataImage) -> Iterator[Wait]:

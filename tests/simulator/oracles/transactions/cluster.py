@@ -112,7 +112,7 @@ class ClusterTransactions:
                 return f"{topic.name}-{state.partition} is undecided from {stable} on, of {replica.high_watermark}"
         for node in self._oracles.world.brokers.values():
             server = serving_server(node)
-            for shard in () if server is None else server._transactions.coordinator._shards.values():
+            for shard in () if server is None else server.components.transactions.coordinator._shards.values():
                 for transactional_id, entry in shard.entries.items():
                     described = entry.machine.described()
                     if described is not None and described.state not in _AT_REST:
@@ -222,7 +222,7 @@ class ClusterTransactions:
         shown: dict[tuple[str, str, int], int] = {}
         for state in topic.partitions:
             server = serving_server(self._oracles.world.brokers[int(state.leader or BrokerId(0))])
-            shard = None if server is None else server._groups._shards.get(state.partition)
+            shard = None if server is None else server.components.groups._shards.get(state.partition)
             if shard is None:
                 continue
             shard.settle_offsets()  # as before every answer: a failed commit may be on all replicas by now

@@ -1,0 +1,343 @@
+"""Creates the components of a broker and connects them. `server.py` starts and stops them.
+
+Some components depend on each other. The one that is created first then gets a function that looks up the other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from ..cluster.clock import Clock
+from ..cluster.image import MetadataImage
+from ..cluster.process.file_system import FileSystem
+from ..cluster.process.log_levels import log_levels
+from ..proto.command_pb2 import Command, CommandResponse
+from ..proto.controller_pb2 import BrokerHeartbeat
+from ..proto.identifiers import NONE_ID
+from ..transport.tls.certificates import Certificates
+from .access.client_warnings import ClientWarnings
+from .config import BROKER_DEFINITION, BrokerConfig
+from .coordination.replica_log import ReplicaStateLogs
+from .dynamic_config import DynamicConfig
+from .gateway.job_streams import JobStreams
+from .groups.coordinator import GroupCoordinator
+from .groups.share.state_service import StateService
+from .kafka.context import BrokerContext, fetch_sessions
+from .kafka.listener import KafkaListener
+from .kafka.new_topics import NewTopics
+from .log.disks.log_dirs import LogDirs
+from .membership.client import ControllerClient
+from .membership.config_changes import ConfigChanges
+from .membership.config_description import ConfigDescriber
+from .membership.cut_off import probe_broker
+from .membership.lifecycle import BrokerLifecycle
+from .membership.metadata_follower import MetadataFollower
+from .membership.metadata_store import MetadataStore, read_replicas
+from .membership.peer_watch import PeerWatch
+from .membership.producer_ids import ProducerIds
+from .membership.stall_watch import StallWatch
+from .monitoring.broker_metrics import BrokerMetrics
+from .monitoring.remote_offsets import RemoteOffsets
+from .monitoring.security_metrics import security_families
+from .peers.forwarder import Forwarder
+from .peers.service import ForwardingService
+from .reconfiguration import ReconfigurableParts
+from .replication.replica_manager import ReplicaConfig, ReplicaManager
+from .replication.streams.high_watermarks import ask_leaders
+from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS
+from .replication.streams.transport import GrpcReplicaTransport
+from .rpc.admin import AdminCommands
+from .rpc.connection_watch import ConnectionWatch
+from .rpc.connections import Listeners
+from .rpc.logins import GrpcLogins
+from .rpc.records import RecordsService
+from .rpc.service import BrokerService
+from .security.authorizer import Authorizer
+from .security.client_quotas import ClientQuotas
+from .shares.coordinator_store import CoordinatorStore
+from .shares.leader_answers import LeaderAnswers
+from .shares.partition_manager import SharePartitionManager
+from .shares.state_requests import AskBroker, ask_over
+from .transactions.subsystem import TransactionSubsystem
+from .workers.no_workers import NoWorkers
+
+if TYPE_CHECKING:
+    from .workers.processes import Workers
+
+COMMAND_TIMEOUT_MS: Final = 10_000
+
+
+class BrokerComponents:
+    """Everything that a broker needs to serve, created once its logs are open. Nothing is started here."""
+
+    def __init__(
+        self,
+        config: BrokerConfig,
+        *,
+        clock: Clock,
+        file_system: FileSystem,
+        controller: ControllerClient,
+        log_dirs: LogDirs,
+        kafka: KafkaListener | None,
+        certificates: Certificates | None,
+        workers: Workers | NoWorkers,
+        on_fatal: Callable[[Exception], None],
+        on_replicas: Callable[[int], None] | None,
+        make_service: Callable[..., BrokerService] = BrokerService,
+        make_records: Callable[..., RecordsService] = RecordsService,
+    ) -> None:
+        """`certificates` are those of the gRPC listener. A test cluster passes subclasses of the two gRPC services."""
+        self._config = config
+        self._clock = clock
+        self._controller = controller
+        self._log_dirs = log_dirs
+        self._kafka = kafka
+        self._fail = on_fatal
+        self._on_replicas = on_replicas
+        self._forwarding = ForwardingService()
+        self._build_lifecycle()
+        self._build_replication()
+        self._build_metadata(file_system)
+        self._build_admin_commands(workers)
+        self._build_coordinators()
+        self._build_client_services(make_service, make_records)
+        parts = ReconfigurableParts(kafka, certificates, self.connections, log_dirs, self.groups)
+        self._dynamic = DynamicConfig(config, parts.prepare, self.replica_manager.partitions.problems)
+
+    def image(self) -> MetadataImage:
+        """Returns the metadata that this broker has applied."""
+        return self.metadata.image
+
+    def is_connected(self, connection_id: int) -> bool:
+        """True if this connection to the Kafka listener is still open."""
+        return self._kafka is not None and self._kafka.is_connected(connection_id)
+
+    def _build_lifecycle(self) -> None:
+        config = self._config
+        self.lifecycle = BrokerLifecycle(
+            self._controller,
+            self._clock,
+            heartbeat_interval_ms=config.heartbeat_interval_ms,
+            on_fatal=self._fail,
+            disk=lambda: self._log_dirs.disk_report(config.node_id),
+            problems=lambda: self.replica_manager.partitions.problems.summary(),
+            fill_heartbeat=self._fill_heartbeat,
+        )
+        self.stall_watch = StallWatch(
+            config.node_id,
+            lambda: self.lifecycle.last_heartbeat,
+            self._controller.addresses,
+            self._clock,
+            config.network,
+            grace_ms=config.stall_grace_ms,
+        )
+        for manager in self._log_dirs.managers:
+            manager.disk.on_change = self.lifecycle.send_heartbeat
+
+    def _build_replication(self) -> None:
+        config = self._config
+        self.transactions = TransactionSubsystem(
+            config.node_id, self.image, self._forwarding, self._clock, config.network
+        )
+        self.replica_manager = ReplicaManager(
+            broker_id=config.node_id,
+            log_dirs=self._log_dirs,
+            clock=self._clock,
+            broker_epoch=lambda: self.lifecycle.broker_epoch,
+            submit=self._submit,
+            config=ReplicaConfig(
+                replica_lag_time_max_ms=config.replica_lag_time_max_ms,
+                topic_defaults=config.topic_defaults,
+                validates_records=config.validates_records,
+                high_watermark_delay_ms=PROMPT_DELAY_MS if config.rack_aware_fetch else HIGH_WATERMARK_DELAY_MS,
+            ),
+            on_fatal=self._fail,
+            in_touch=lambda: self.lifecycle.is_in_touch,
+            full_brokers=lambda: self.lifecycle.full_brokers,
+            verifier=self.transactions.verifier,
+            transport=GrpcReplicaTransport(config.network),
+        )
+        for kind, note in config.openings.items() if config.worker_of is None else ():
+            self.replica_manager.partitions.problems.report("", NONE_ID, kind, note)
+        partitions = self.replica_manager.partitions
+        partitions.leaderless.on_unsent = self.lifecycle.send_heartbeat
+        probe = partial(probe_broker, network=self._config.network)
+        self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.unconnected_leaders, probe)
+
+    def _build_metadata(self, file_system: FileSystem) -> None:
+        config, log_dirs = self._config, self._log_dirs
+        folders = [manager.folder for manager in log_dirs.working]
+        self.metadata_store = MetadataStore(file_system, *folders)
+        log_dirs.on_failure += (self.metadata_store.leave_out, lambda _: self.lifecycle.send_heartbeat())
+        if log_dirs.failures:
+            log_dirs.former_replicas = read_replicas(file_system, folders, config.node_id)
+        self.metadata = MetadataFollower(
+            self._controller,
+            self._on_metadata,
+            broker_id=config.node_id,
+            on_fatal=self._fail,
+            cluster_id=self._log_dirs.cluster_id,
+            before_image=self.metadata_store.note,
+            are_logs_ahead=self.replica_manager.partitions.are_logs_ahead,
+        )
+        self.metadata.add_listener(self.lifecycle.metadata_applied)
+
+    def _build_admin_commands(self, workers: Workers | NoWorkers) -> None:
+        config = self._config
+        describer = ConfigDescriber(
+            config.node_id, BROKER_DEFINITION, config.properties, log_levels, lambda: self._dynamic.rejected
+        )
+        self._commands = AdminCommands(
+            broker_id=config.node_id,
+            controller=self._controller,
+            image=self.image,
+            wait_for_metadata=self.metadata.wait_for,
+            configs=describer,
+            config_changes=ConfigChanges(
+                describer, lambda settings: self._dynamic.check(settings), workers.set_log_levels
+            ),
+            auto_create_topics=config.auto_create_topics,
+        )
+
+    def _build_coordinators(self) -> None:
+        config, commands = self._config, self._commands
+        self._producer_ids = ProducerIds(config.node_id, lambda: self.lifecycle.broker_epoch, self._controller)
+        self.forwarder = Forwarder(
+            config.node_id,
+            self.image,
+            self._forwarding,
+            self.replica_manager,
+            self._producer_ids.next_id,
+            config.network,
+        )
+        ask_broker = partial(ask_over, self.forwarder.links)
+        self.groups = GroupCoordinator(
+            broker_id=config.node_id,
+            config=config.groups,
+            logs=ReplicaStateLogs(self.replica_manager, self._clock),
+            submit=commands.submit,
+            clock=self._clock,
+            on_fatal=self._fail,
+            is_connected=self.is_connected,
+            ask_broker=ask_broker,
+        )
+        self._build_share_manager(ask_broker)
+        self.transactions.build(
+            config=config.transactions,
+            appender=self.replica_manager.appender,
+            end_group_transaction=self.groups.end_transaction,
+            logs=ReplicaStateLogs(self.replica_manager, self._clock),
+            submit=commands.submit,
+            producer_ids=self._producer_ids,
+            on_fatal=self._fail,
+        )
+
+    def _build_share_manager(self, ask_broker: AskBroker) -> None:
+        self.share_manager = SharePartitionManager(
+            replicas=self.replica_manager,
+            store=CoordinatorStore(self.groups.coordinator_of, ask_broker, self.groups.write_share_state, self._clock),
+            forwarder=self.forwarder,
+            submit=self._commands.submit,
+            settings=self.groups.settings.of,
+            image=self.image,
+            clock=self._clock,
+            sessions_max=self._config.groups.share.max_share_sessions,
+            on_fatal=self._fail,
+        )
+        self.metadata.add_listener(self.share_manager.metadata_applied)
+        answers = LeaderAnswers(self.replica_manager, self.share_manager, self.image)
+        self.forwarder.service.handlers["share_state"] = StateService(self.groups, answers).handle
+
+    def _build_client_services(
+        self, make_service: Callable[..., BrokerService], make_records: Callable[..., RecordsService]
+    ) -> None:
+        config, commands, producer_ids = self._config, self._commands, self._producer_ids
+        connections = ConnectionWatch(config.grpc_limits, has_logins=config.grpc_security.sasl is not None)
+        self.connections = connections
+        self.logins = GrpcLogins(config.grpc_security, self.image, self._clock, commands.submit, connections.logged_in)
+        authorizer = Authorizer(config.authorization, self.image, self._clock)
+        self.metadata.add_listener(authorizer.metadata_applied)
+        quotas = ClientQuotas(self.image, self._clock)
+        warnings = ClientWarnings(self._clock)
+        self.service = make_service(
+            commands,
+            self.replica_manager,
+            producer_ids,
+            self.groups,
+            self.transactions.coordinator,
+            self.transactions.writer,
+            authorizer,
+            quotas,
+            self.logins,
+            warnings,
+            connections.expel,
+            Listeners(connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
+        )
+        new_topics = NewTopics(config.node_id, self._clock, partial(ask_leaders, network=config.network))
+        self.metadata.add_listener(new_topics.metadata_applied)
+        self.kafka_context = BrokerContext(
+            broker_id=config.node_id,
+            config=config,
+            clock=self._clock,
+            admin=commands,
+            replica_manager=self.replica_manager,
+            lost_leaders=self.replica_manager.partitions.lost_leaders,
+            new_topics=new_topics,
+            log_dirs=self._log_dirs,
+            producer_ids=producer_ids,
+            groups=self.groups,
+            share_manager=self.share_manager,
+            transactions=self.transactions.coordinator,
+            marker_writer=self.transactions.writer,
+            verifier=self.transactions.verifier,
+            authorizer=authorizer,
+            quotas=quotas,
+            client_warnings=warnings,
+            fetch_sessions=fetch_sessions(config.fetch_sessions_max),
+            login_counts=self.logins.counts,
+        )
+        self.jobs = JobStreams(self.forwarder, self.groups, self.share_manager)
+        self.metadata.add_listener(self.jobs.metadata_applied)
+        times = self.kafka_context.request_times
+        self.records = make_records(self.service, self.forwarder, self.jobs, self._clock, times)
+        self._build_metrics()
+
+    def _build_metrics(self) -> None:
+        config, context = self._config, self.kafka_context
+        self.metrics = BrokerMetrics(
+            lifecycle=self.lifecycle,
+            partitions=self.replica_manager.partitions,
+            log_dirs=self._log_dirs,
+            groups=self.groups,
+            share_manager=self.share_manager,
+            request_times=context.request_times,
+            fetch_sessions=context.fetch_sessions,
+            connections=dict if self._kafka is None else self._kafka.connection_counts,
+            remote_offsets=RemoteOffsets(self.image, config.network),
+            client_warnings=context.client_warnings,
+            per_partition=config.monitoring.per_partition,
+            security=partial(security_families, config.listeners_with_logins, self.logins.counts, context.authorizer),
+        )
+
+    def _fill_heartbeat(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
+        self.replica_manager.partitions.leaderless.fill(heartbeat, is_first)
+        self.peer_watch.fill(heartbeat)
+
+    async def _on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Applies new metadata.
+
+        The coordinators first resign from what has moved to other brokers, so that clients need not wait for replicas.
+        """
+        self.groups.resign(new)
+        self.transactions.coordinator.resign(new)
+        await self.replica_manager.partitions.on_metadata(old, new)
+        await self.groups.on_metadata(old, new)
+        await self.transactions.on_metadata(old, new)
+        await self._dynamic.on_metadata(new)
+        if self._on_replicas is not None:
+            self._on_replicas(len(self._log_dirs.logs))
+
+    async def _submit(self, command: Command) -> CommandResponse:
+        return await self._controller.submit(command, timeout_ms=COMMAND_TIMEOUT_MS)

@@ -1,0 +1,65 @@
+"""Connects a broker of a test cluster to the control server, which sends it faults and commands."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...faults.agent.agent import Agent
+from ..components import BrokerComponents
+from ..config import BrokerConfig
+from .client_evidence import ClientEvidence
+from .group_commands import GroupCommands
+from .grpc_service import ServiceWithFaults
+from .kafka_routes import RoutesWithFaults
+from .plain_service import RecordsWithFaults
+from .time_travel.commands import TimeCommands
+
+
+class FaultInjection:
+    """The broker creates its Kafka routes and gRPC services with the factories here, and calls `start` before it
+    serves.
+    """
+
+    def __init__(self, config: BrokerConfig, control_socket: Path) -> None:
+        self._config = config
+        self._agent = Agent(config.node_id, control_socket, self._end_waits)
+        self._time_travel: TimeCommands | None = None
+        self.routes: Final = partial(RoutesWithFaults, self._agent)
+        self.make_service: Final = partial(ServiceWithFaults, self._agent)
+        self.make_records: Final = partial(RecordsWithFaults, self._agent)
+
+    async def start(self, components: BrokerComponents, clock: Clock) -> None:
+        """Registers the commands, and starts the agent."""
+        self._components = components
+        ClientEvidence(self._agent, components.kafka_context, components.is_connected)
+        groups = GroupCommands(components.groups)
+        self._agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
+        self._time_travel = TimeCommands(
+            self._agent,
+            config=self._config,
+            clock=clock,
+            image=components.image,
+            replicas=components.replica_manager,
+            groups=components.groups,
+            transactions=components.transactions.coordinator,
+            share_manager=components.share_manager,
+            is_connected=components.is_connected,
+        )
+        self._time_travel.start()
+        await self._agent.start()
+
+    def _end_waits(self) -> None:
+        self._components.replica_manager.reader.end_waits()
+        self._components.share_manager.end_waits()
+
+    async def stop_time_travel(self) -> None:
+        """Call this before the logs are closed, because time travel changes them."""
+        if self._time_travel is not None:
+            await self._time_travel.stop()
+
+    async def stop(self) -> None:
+        """Disconnects from the control server."""
+        await self._agent.stop()

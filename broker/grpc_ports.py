@@ -1,0 +1,134 @@
+"""The gRPC servers of a broker: one for clients and, if nodes have their own port or socket, one for other brokers."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import ssl
+from typing import Final
+
+import grpc.aio
+
+from ..cluster.process.held_port import hold_port, release_port
+from ..cluster.process.open_files import grpc_connections_max, node_connections_max
+from ..cluster.process.standard_services import add_standard_services
+from ..cluster.settings.node_config import Address
+from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
+from ..proto.errors import KafkaError
+from ..proto.operating_system import can_share_held_port
+from ..transport.channels import broker_server, node_server, open_node_port, open_port
+from ..transport.node_network import SocketDirectoryError
+from ..transport.tls.certificates import Certificates
+from .components import BrokerComponents
+from .config import BrokerConfig
+from .replication.streams.service import ReplicationServicer
+
+CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
+NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
+"""The services that only other brokers call."""
+
+
+class GrpcPorts:
+    """Call `hold` before the logs are loaded, then `bind` and `start`. `stop` can be called at any time."""
+
+    def __init__(self, config: BrokerConfig) -> None:
+        self._config = config
+        self._held_port: list[socket.socket] = []
+        self._servers: list[grpc.aio.Server] = []  # the one for clients is first
+        self.port = 0
+        self.nodes_port = 0
+
+    def hold(self) -> None:
+        """Keeps the ports for gRPC free until the logs are loaded. If gRPC bound them now, it would accept connections
+        and not answer them.
+
+        :raises KafkaError: the port cannot be used.
+        """
+        for listen in filter(None, (self._config.listen, self._config.listen_for_nodes)):
+            try:
+                self._held_port += hold_port(listen.host, listen.port) if listen.port else []
+            except OSError as error:
+                if error.errno in (errno.EADDRINUSE, errno.EACCES):
+                    raise _port_refused(listen) from error
+                # Anything else is for gRPC to decide, which needs only one of the host's addresses.
+        if not can_share_held_port():
+            release_port(self._held_port)
+
+    def bind(self, components: BrokerComponents, certificates: Certificates | None) -> None:
+        """Binds the ports and adds the services. :raises KafkaError: a port or socket cannot be used."""
+        for_clients = self._bind_for_clients(self._guards(components), certificates)
+        for_nodes = self._bind_for_nodes()
+        broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_clients)
+        records_pb2_grpc.add_RecordsServicer_to_server(components.records, for_clients)
+        if for_nodes is not None and self._config.network.socket_dir is not None:
+            # The user who runs the nodes needs no login on their machine: `klamm up` and `klamm status` connect here.
+            broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_nodes)
+        partitions, lifecycle = components.replica_manager.partitions, components.lifecycle
+        replication = ReplicationServicer(partitions.streams, partitions.get, lambda: not lifecycle.silent_s)
+        replication.add_to(for_nodes or for_clients)
+        forwarding_pb2_grpc.add_ForwardingServicer_to_server(components.forwarder.service, for_nodes or for_clients)
+        names = CLIENT_SERVICES if for_nodes is not None else (*CLIENT_SERVICES, *NODE_SERVICES)
+        self.health = add_standard_services(for_clients, names)
+
+    def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
+        guards: list[grpc.aio.ServerInterceptor] = []
+        if components.logins.asks:
+            from .rpc.login_guard import LoginGuard
+
+            guards.append(LoginGuard(components.logins, components.connections.expel))
+        if self._config.authorization.enabled:
+            from .rpc.entry_guard import EntryGuard
+
+            guards.append(EntryGuard(components.service.entries_max))
+        return guards
+
+    def _bind_for_clients(
+        self, guards: list[grpc.aio.ServerInterceptor], certificates: Certificates | None
+    ) -> grpc.aio.Server:
+        listen, tls = self._config.listen, self._config.grpc_security.tls
+        require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
+        server = broker_server(*guards, connections_max=grpc_connections_max())
+        try:
+            self.port = open_port(server, str(listen), certificates, require_client=require_client)
+        except RuntimeError as error:
+            raise _port_refused(listen) from error
+        finally:
+            release_port(self._held_port)
+        self._servers.append(server)
+        return server
+
+    def _bind_for_nodes(self) -> grpc.aio.Server | None:
+        """Returns None if other brokers use the port for clients."""
+        config = self._config
+        listen = config.listen_for_nodes
+        if listen is None:
+            if config.network.socket_dir is None:
+                return None
+            listen = Address(config.listen.host, self.port)  # sockets are named after this port
+        server = node_server(config.network, connections_max=node_connections_max())
+        try:
+            self.nodes_port = open_node_port(server, str(listen), config.network)
+        except SocketDirectoryError as error:
+            raise KafkaError(f"cannot listen for other nodes: {error}") from error
+        except RuntimeError as error:
+            raise _port_refused(listen) from error
+        self._servers.append(server)
+        return server
+
+    async def start(self) -> None:
+        """Starts to serve other brokers, and then clients."""
+        for server in reversed(self._servers):
+            await server.start()
+
+    async def stop(self, grace_seconds: float) -> None:
+        """Frees the ports. Calls in progress get this long to finish."""
+        release_port(self._held_port)
+        for server in self._servers:
+            await server.stop(grace_seconds)
+
+
+def _port_refused(listen: Address) -> KafkaError:
+    return KafkaError(
+        f"cannot listen on {listen}: the port is in use or not allowed, or the address does not belong to this "
+        "machine; free the port, or choose another address in `listeners`"
+    )
