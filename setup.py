@@ -88,6 +88,7 @@ MODULES = (
     "broker/replication/streams/gathering",
     "broker/replication/streams/leader_session",
     "broker/replication/traffic",
+    "broker/shares/context",
     "broker/shares/coordinator_store",
     "broker/shares/cut_batches",
     "broker/shares/delivery",

@@ -56,6 +56,7 @@ from .rpc.records import RecordsService
 from .rpc.service import BrokerService
 from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
+from .shares.context import ShareContext
 from .shares.coordinator_store import CoordinatorStore
 from .shares.leader_answers import LeaderAnswers
 from .shares.partition_manager import SharePartitionManager
@@ -235,7 +236,7 @@ class BrokerComponents:
         )
 
     def _build_share_manager(self, ask_broker: AskBroker) -> None:
-        self.share_manager = SharePartitionManager(
+        share_context = ShareContext(
             replicas=self.replica_manager,
             store=CoordinatorStore(self.groups.coordinator_of, ask_broker, self.groups.write_share_state, self._clock),
             forwarder=self.forwarder,
@@ -243,8 +244,10 @@ class BrokerComponents:
             settings=self.groups.settings.of,
             image=self.image,
             clock=self._clock,
-            sessions_max=self._config.groups.share.max_share_sessions,
             on_fatal=self._fail,
+        )
+        self.share_manager = SharePartitionManager(
+            share_context, sessions_max=self._config.groups.share.max_share_sessions
         )
         self.metadata.add_listener(self.share_manager.metadata_applied)
         answers = LeaderAnswers(self.replica_manager, self.share_manager, self.image)

@@ -10,15 +10,15 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from ...cluster.image import MetadataImage
 from ...cluster.topic_config import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
-from ...proto.controller_pb2 import DescribeQuorumResponse
 from ...proto.errors import ErrorCode, NodeNotReadyError
 from ...proto.identifiers import NONE_ID, BrokerId
 from .automatic_creation import AutomaticCreation
+from .client import ControllerClient
 from .config_changes import ConfigChanges, names_dead_letter_topic
 from .config_description import ConfigDescriber
 
@@ -26,23 +26,12 @@ TIMEOUT_MS_MAX: Final = 300_000
 AUTO_CREATE_TIMEOUT_MS: Final = 5_000
 
 
-class ControllerChannel(Protocol):
-    """The part of `client.ControllerClient` that these commands need."""
-
-    async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse: ...
-
-    async def active(self, *, timeout_ms: int) -> object:
-        """The active controller. :raises NodeNotReadyError: none was found in time."""
-
-    async def describe_quorum(self) -> DescribeQuorumResponse | None: ...
-
-
 @dataclass(frozen=True)
 class AdminCommands:
     """Submits commands. One instance serves the clients of both protocols."""
 
     broker_id: BrokerId
-    controller: ControllerChannel
+    controller: ControllerClient
     image: Callable[[], MetadataImage]
     wait_for_metadata: Callable[[int, int], Awaitable[bool]]  # end offset, time-out in ms -> replayed in time
     configs: ConfigDescriber

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final
 
 from ...cluster.features import KAFKA_4_4_LEVEL
 from ...cluster.image import MetadataImage
@@ -13,21 +13,13 @@ from ...cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE, MIN_INSYNC_REP
 from ...proto.command_pb2 import BrokerFileCommand, Command, CommandResponse
 from ...proto.errors import KafkaConfigurationError, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
-from .producer_ids import CommandSubmitter
+from .client import ControllerClient
+from .metadata_follower import MetadataFollower
 
 logger = logging.getLogger(__name__)
 
 _TIMEOUT_MS: Final = 60_000
 _UPGRADE: Final = "`klamm features upgrade`, once all nodes have this version"
-
-
-class Metadata(Protocol):
-    """What this needs of `MetadataFollower`."""
-
-    @property
-    def image(self) -> MetadataImage: ...
-
-    async def wait_for(self, end_offset: int, timeout_ms: int) -> bool: ...
 
 
 @dataclass(frozen=True)
@@ -37,8 +29,8 @@ class FileSettings:
     broker_id: BrokerId
     settings: Mapping[str, str]
     broker_epoch: Callable[[], BrokerEpoch]
-    controller: CommandSubmitter
-    metadata: Metadata
+    controller: ControllerClient
+    metadata: MetadataFollower
 
     async def publish(self) -> None:
         """Returns once they are in the metadata. Call it before the broker asks to be unfenced.

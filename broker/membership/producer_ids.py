@@ -5,22 +5,17 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Final
 
-from ...proto.command_pb2 import AllocateProducerIdsCommand, Command, CommandResponse
+from ...proto.command_pb2 import AllocateProducerIdsCommand, Command
 from ...proto.errors import ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId, ProducerEpoch, ProducerId
+from .client import ControllerClient
 
 PRODUCER_EPOCH_MAX: Final = 32_767
 _TIMEOUT_MS: Final = 10_000
 _BEING_REGISTERED: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 """Errors that pass soon, because this broker is about to register again."""
-
-
-class CommandSubmitter(Protocol):
-    """Sends commands to the controllers (`client.ControllerClient`)."""
-
-    async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse: ...
 
 
 class ProducerIds:
@@ -30,7 +25,7 @@ class ProducerIds:
     """
 
     def __init__(
-        self, broker_id: BrokerId, broker_epoch: Callable[[], BrokerEpoch], controller: CommandSubmitter
+        self, broker_id: BrokerId, broker_epoch: Callable[[], BrokerEpoch], controller: ControllerClient
     ) -> None:
         self._broker_id = broker_id
         self._broker_epoch = broker_epoch

@@ -23,15 +23,18 @@ def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
     yield counter(
         "kafka_server_sharegroupmetrics_recordacknowledgements_total",
         "Records that members of share groups have acknowledged, by type.",
-        *(Sample(share_manager.acknowledged[kind], label("ackType", kind.name.title())) for kind in AcknowledgeType),
+        *(
+            Sample(share_manager.context.acknowledged[kind], label("ackType", kind.name.title()))
+            for kind in AcknowledgeType
+        ),
     )
     yield counter(
         "klamm_share_expired_locks_total",
         "Records whose lock has ended before their member acknowledged them.",
-        share_manager.expired_locks,
+        share_manager.context.expired_locks,
     )
     yield counter(
         "klamm_share_dropped_records_total",
         "Records that share groups without a dead-letter topic have discarded.",
-        share_manager.dropped,
+        share_manager.context.dropped,
     )

@@ -19,14 +19,14 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, TopicPartition
 from ..access.client import Client
 from ..access.problems import hide_topics
-from ..membership.commands import AdminCommands, ControllerChannel
+from ..membership.commands import AdminCommands
 from ..membership.config_description import RESOURCE_TYPES
 from ..membership.reassignments import list_reassignments
 from .clients import ServedParts
 from .description import describe_broker
 from .errors import Context, abort, abort_without, check_count
 
-__all__ = ["AdminCalls", "AdminCommands", "ControllerChannel"]
+__all__ = ["AdminCalls", "AdminCommands"]
 
 TIMEOUT_MS_DEFAULT: Final = 30_000
 NAMES_PER_REQUEST_MAX: Final = 100_000

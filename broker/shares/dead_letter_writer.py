@@ -12,9 +12,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import uuid
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import TopicImage
@@ -30,7 +30,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicIdPartition
-from ...proto.problems_pb2 import ProblemKind
 from ...proto.records.codec import build_batch, compression_number, new_builder
 from ...proto.records_pb2 import ReadRequest, Record
 from ..replication.batches.batch_preparation import in_thread
@@ -38,10 +37,12 @@ from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
 
 if TYPE_CHECKING:
+    from ...cluster.clock import Clock
     from ...cluster.group_settings import GroupSettings
+    from ..coordination.state_topic import Submit
+    from ..peers.forwarder import Forwarder
     from ..replication.partition import Partition
     from .leased_state import LeasedState
-    from .manager_parts import ManagerParts
 
 logger = logging.getLogger(__name__)
 
@@ -53,33 +54,32 @@ _READ_RECORDS_MAX: Final = 500
 _DELETED: Final = "the record was deleted before its dead letter was written"
 
 
-class Source(Protocol):
-    """The share partition whose records become dead letters. `LedPartition` implements it."""
-
-    settings: GroupSettings
-
-    @property
-    def group_id(self) -> str: ...
-
-    @property
-    def name(self) -> TopicIdPartition: ...
-
-    @property
-    def partition(self) -> Partition: ...
-
-    @property
-    def state(self) -> LeasedState: ...
-
-    def changed(self) -> None: ...
-
-
 class DeadLetterWriter:
     """Run `write_all` when the share partition has records that need dead letters."""
 
-    def __init__(self, manager: ManagerParts, led: Source) -> None:
-        self._manager = manager
-        self._led = led
-        self._origin = Origin(led.group_id, led.partition.topic, led.name.partition)
+    def __init__(
+        self,
+        group_id: str,
+        partition: Partition,
+        state: LeasedState,
+        *,
+        settings: Callable[[], GroupSettings],
+        forwarder: Forwarder,
+        submit: Submit,
+        clock: Clock,
+        on_change: Callable[[], None],
+        on_problem: Callable[[Partition], None],
+    ) -> None:
+        """`on_change` is called after records were archived, and `on_problem` when `problem` has changed."""
+        self._partition = partition
+        self._state = state
+        self._settings = settings
+        self._forwarder = forwarder
+        self._submit = submit
+        self._clock = clock
+        self._on_change = on_change
+        self._on_problem = on_problem
+        self._origin = Origin(group_id, partition.topic, partition.topic_id_partition.partition)
         self._too_large: dict[int, int] = {}  # the sizes of copies that were refused, by offset
         self._refused_by: TopicConfig | None = None
         self.problem = ""
@@ -87,7 +87,7 @@ class DeadLetterWriter:
     async def write_all(self) -> None:
         """Returns when no dead letter is left to write."""
         try:
-            while (core := self._led.state.core) is not None and core.dead_letter_ranges():
+            while (core := self._state.core) is not None and core.dead_letter_ranges():
                 try:
                     self._show(await self._write(core))
                 except KafkaError as error:
@@ -98,19 +98,19 @@ class DeadLetterWriter:
 
     @property
     def _topic_name(self) -> str:
-        return self._led.settings.errors_deadletterqueue_topic_name
+        return self._settings().errors_deadletterqueue_topic_name
 
     async def _write(self, core: SharePartition) -> str:
         """Writes what it can. Returns why some letters must wait; "" if none does."""
-        name, image = self._topic_name, self._manager.forwarder.image()
+        name, image = self._topic_name, self._forwarder.image()
         if name == self._origin.topic:
             self._skip_letters(core)
             return ""
-        if problem := dead_letter_problem(self._led.settings, image):
+        if problem := dead_letter_problem(self._settings(), image):
             return problem
         if name not in image.topics:
             await self._create_topic(name)
-            return "" if name in self._manager.forwarder.image().topics else f"The topic {name!r} is being created"
+            return "" if name in self._forwarder.image().topics else f"The topic {name!r} is being created"
         config = image.topic_config(name)
         self._forget_refusals(core, config)
         await self._write_batches(core, image.topics[name], config)
@@ -127,13 +127,13 @@ class DeadLetterWriter:
         for first_offset, last_offset, _, _ in core.dead_letter_ranges():
             logger.info("dead_letters_failed_again origin=%s offsets=%d-%d", self._origin, first_offset, last_offset)
             core.archived(first_offset, last_offset)
-        self._led.changed()
+        self._on_change()
 
     async def _create_topic(self, name: str) -> None:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
-        response = await self._manager.submit(command, _TIMEOUT_MS)
+        response = await self._submit(command, _TIMEOUT_MS)
         outcome = response if response.error_code else response.create_topics.topics[0]
         if outcome.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
             raise error_for(outcome.error_code, outcome.error_message)
@@ -141,10 +141,10 @@ class DeadLetterWriter:
     def _forget_refusals(self, core: SharePartition, config: TopicConfig) -> None:
         """A copy that is too large is not read again until something has changed. One that should have fitted is: the
         topic's leader may have learned of a higher limit later than this broker."""
-        if config != self._refused_by or not self._led.settings.errors_deadletterqueue_copy_record_enable:
+        if config != self._refused_by or not self._settings().errors_deadletterqueue_copy_record_enable:
             self._too_large.clear()
         self._refused_by = config
-        start_offset = max(self._led.partition.log.log_start_offset, core.start_offset)
+        start_offset = max(self._partition.log.log_start_offset, core.start_offset)
         self._too_large = {
             offset: size for offset, size in self._too_large.items() if offset >= start_offset and size > _limit(config)
         }
@@ -152,7 +152,7 @@ class DeadLetterWriter:
     # --- letters ---------------------------------------------------------------------------------------------
 
     async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
-        wants_copies = self._led.settings.errors_deadletterqueue_copy_record_enable
+        wants_copies = self._settings().errors_deadletterqueue_copy_record_enable
         for first_offset, last_offset, delivery_count, reason in core.dead_letter_ranges():
             copies: dict[int, Record | str] = {}
             for offset in range(first_offset, last_offset + 1):
@@ -164,18 +164,18 @@ class DeadLetterWriter:
 
     async def _read(self, offset: int, last_offset: int) -> dict[int, Record | str]:
         """The records from this offset on, at least that one; for each that is missing, the reason."""
-        if offset < self._led.partition.log.log_start_offset:
+        if offset < self._partition.log.log_start_offset:
             return {offset: _DELETED}
         count = min(last_offset - offset + 1, _READ_RECORDS_MAX)
         request = ReadRequest(
             topic=self._origin.topic, partition=self._origin.partition, offset=offset, max_records=count
         )
         try:
-            read = await self._manager.forwarder.read(request, _BATCH_BYTES, _TIMEOUT_MS)
+            read = await self._forwarder.read(request, _BATCH_BYTES, _TIMEOUT_MS)
         except InvalidRecordError as error:
             return {offset: str(error)}
         if read.next_offset <= offset:
-            raise OffsetNotAvailableError(f"offset {offset} of {self._led.partition} cannot be read yet")
+            raise OffsetNotAvailableError(f"offset {offset} of {self._partition} cannot be read yet")
         copies: dict[int, Record | str] = dict.fromkeys(range(offset, min(read.next_offset, offset + count)), _DELETED)
         return copies | {record.offset: record for record in read.records}
 
@@ -184,7 +184,7 @@ class DeadLetterWriter:
     async def _write_batches(self, core: SharePartition, topic: TopicImage, config: TopicConfig) -> None:
         target = TopicIdPartition(topic.topic_id, self._origin.partition % len(topic.partitions))
         bytes_max = _limit(config)
-        builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._manager.clock.wall_ms()
+        builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._clock.wall_ms()
         offsets: list[int] = []
         async with aclosing(self._letters(core)) as letters:
             async for offset, *content in letters:
@@ -204,15 +204,15 @@ class DeadLetterWriter:
         else:  # one large copy: its source may have fitted the same limit only because it was compressed
             batch = await in_thread(lambda: build_batch(builder, compression_number("gzip")))
         try:
-            await self._manager.forwarder.append(target, batch, _TIMEOUT_MS)
+            await self._forwarder.append(target, batch, _TIMEOUT_MS)
         except (MessageSizeTooLargeError, RecordListTooLargeError):
-            if len(offsets) > 1 or not self._led.settings.errors_deadletterqueue_copy_record_enable:
+            if len(offsets) > 1 or not self._settings().errors_deadletterqueue_copy_record_enable:
                 raise
             self._too_large[offsets[0]] = len(batch)
             return
         for offset in offsets:
             core.archived(offset, offset)
-        self._led.changed()
+        self._on_change()
 
     # --- problems --------------------------------------------------------------------------------------------
 
@@ -223,15 +223,7 @@ class DeadLetterWriter:
         group_id, topic, number = self._origin
         if problem:
             logger.warning("dead_letters_wait group=%r partition=%s-%d reason=%s", group_id, topic, number, problem)
-        # A partition has one problem of each kind, so this one covers all of its groups.
-        problems = self._manager.replicas.partitions.problems
-        stuck = [led for led in self._manager.partitions if led.name == self._led.name and led.dead_letter_problem]
-        if not stuck:
-            problems.clear(topic, number, ProblemKind.DEAD_LETTERS_WAIT)
-            return
-        others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""
-        who = f"The dead letters of the share group {stuck[0].group_id[:100]!r}{others}"
-        problems.report(topic, number, ProblemKind.DEAD_LETTERS_WAIT, f"{who} wait. {stuck[0].dead_letter_problem}.")
+        self._on_problem(self._partition)
 
 
 def _limit(config: TopicConfig) -> int:

@@ -10,19 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch
 from .share_partition import DeliveryRules, SharePartition
-from .stored_state import LoadedState, Snapshot, StateWrite
+from .stored_state import LoadedState, Snapshot, StateStore, StateWrite
 
 if TYPE_CHECKING:
+    from ...cluster.clock import Clock
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
-    from .manager_parts import ManagerParts
 
 logger = logging.getLogger(__name__)
 _log = BoundedLog(logger)
@@ -38,12 +38,27 @@ _UNKNOWN: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
 class LeasedState:
     """`core` is None until it is loaded, and again once it is outdated."""
 
-    def __init__(self, manager: ManagerParts, group_id: str, partition: Partition, changed: Callable[[], None]) -> None:
-        """`changed` is called when a load, a check or a write has ended."""
-        self._manager = manager
+    def __init__(
+        self,
+        group_id: str,
+        partition: Partition,
+        *,
+        store: StateStore,
+        clock: Clock,
+        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        refresh_metadata: Callable[[], Awaitable[None]],
+        is_confirmed: Callable[[LeaderReplica], Awaitable[bool]],
+        on_change: Callable[[], None],
+    ) -> None:
+        """`is_confirmed` checks that this broker still leads. `on_change` runs after a load, a check or a write."""
         self._group_id = group_id
         self._partition = partition
-        self._changed = changed
+        self._store = store
+        self._clock = clock
+        self._spawn = spawn
+        self._refresh_metadata = refresh_metadata
+        self._is_confirmed = is_confirmed
+        self._changed = on_change
         self.state_epoch = 0
         self._asking: asyncio.Task[None] | None = None
         self._is_in_doubt = True
@@ -70,7 +85,7 @@ class LeasedState:
     def loaded(self, leader: LeaderReplica, now_ms: int) -> SharePartition | None:
         """The state, unless it is missing or in doubt. Then the coordinator is asked."""
         if self._is_in_doubt and self._asking is None and now_ms >= self.retry_ms:
-            self._asking = self._manager.spawn(self._ask(leader))
+            self._asking = self._spawn(self._ask(leader))
         return self.core if self._asking is None and not self._is_in_doubt else None
 
     def is_leased(self, leader: LeaderReplica, now_ms: int) -> bool:
@@ -81,10 +96,10 @@ class LeasedState:
 
     async def _ask(self, leader: LeaderReplica) -> None:
         self._is_in_doubt = False
-        began_ms = self._manager.clock.monotonic_ms()
+        began_ms = self._clock.monotonic_ms()
         is_check = self.core is not None
         error = await (self._check() if is_check else self._load(leader))
-        now_ms = self._manager.clock.monotonic_ms()
+        now_ms = self._clock.monotonic_ms()
         if is_check and not error:
             self._note_round_trip(leader, now_ms - began_ms)
         self._asking = None
@@ -104,20 +119,20 @@ class LeasedState:
         self._was_too_slow = took_ms > LEASE_MS
 
     async def _check(self) -> ErrorCode:
-        error = await self._manager.store.check(self._group_id, self._partition.topic_id_partition, self.state_epoch)
+        error = await self._store.check(self._group_id, self._partition.topic_id_partition, self.state_epoch)
         if error and error is not _UNKNOWN:
             self.drop(ErrorCode.INVALID_RECORD_STATE)
             return ErrorCode.NONE  # so that it is loaded without a pause
         return error
 
     async def _load(self, leader: LeaderReplica) -> ErrorCode:
-        loaded = await self._manager.store.load(self._group_id, leader.topic_id_partition, leader.leader_epoch)
+        loaded = await self._store.load(self._group_id, leader.topic_id_partition, leader.leader_epoch)
         if isinstance(loaded, ErrorCode):
             self.error = _error_for_members(loaded)
             return loaded
         used_in = loaded.snapshot.leader_epoch
         if used_in < 0:  # the group is new, and may have got its settings a moment ago, such as `read_committed`
-            await self._manager.metadata_refresh.wait_briefly()
+            await self._refresh_metadata()
         core = SharePartition(loaded.snapshot, self.rules)
         if 0 <= used_in < leader.leader_epoch:
             await asyncio.sleep(LEASE_MS / 1000)
@@ -126,7 +141,7 @@ class LeasedState:
         end_offset = end_of_known_records(self._partition, loaded.snapshot)
         if _end_of(loaded) > end_offset:
             # An unclean election has lost records, unless this broker has been replaced and does not know it yet.
-            if not await self._manager.replicas.reader.is_confirmed(leader):
+            if not await self._is_confirmed(leader):
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
             logger.warning(
                 "share_state_truncated group=%r partition=%s end_offset=%d", self._group_id, leader, end_offset
@@ -153,10 +168,7 @@ class LeasedState:
         """What must be stored. No other write begins before `written` is called."""
         if self.core is None or (found := self.core.next_write()) is None:
             return None
-        if self.core.dropped:
-            self._manager.report_dropped(self._group_id, str(leader), self.core.dropped)
-            self.core.dropped = 0
-        self._write_began_ms = self._manager.clock.monotonic_ms()
+        self._write_began_ms = self._clock.monotonic_ms()
         sequence, snapshot = found
         snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch)
         return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)

@@ -23,8 +23,8 @@ from .stored_state import StateWrite
 if TYPE_CHECKING:
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
+    from .context import ShareContext
     from .dead_letter_writer import DeadLetterWriter
-    from .manager_parts import ManagerParts
 
 _ANYBODY: Final = Demand("", 1)
 """A member that holds nothing. If it can get no record, nobody can."""
@@ -49,8 +49,19 @@ class AttachedMember(Protocol):
 class LedPartition:
     """Exists while members read it or it has work left. It ends when this broker loses the leadership."""
 
-    def __init__(self, manager: ManagerParts, group_id: str, partition: Partition, leader: LeaderReplica) -> None:
-        self._manager = manager
+    def __init__(
+        self,
+        context: ShareContext,
+        group_id: str,
+        partition: Partition,
+        leader: LeaderReplica,
+        unregister: Callable[[LedPartition], None],
+        on_problem: Callable[[Partition], None],
+    ) -> None:
+        """`unregister` is called on close, and `on_problem` when `dead_letter_problem` has changed."""
+        self._context = context
+        self._unregister = unregister
+        self._on_problem = on_problem
         self._leader = leader
         self._loop = asyncio.get_running_loop()
         self._settling: asyncio.Handle | None = None
@@ -61,12 +72,21 @@ class LedPartition:
         self.group_id: Final = group_id
         self.partition: Final = partition
         self.name: Final[TopicIdPartition] = partition.topic_id_partition
-        self.state: Final = LeasedState(manager, group_id, partition, self.changed)
-        self.reader: Final = ShareReader(manager.replicas.reader, partition, manager.cut_batches)
+        self.state: Final = LeasedState(
+            group_id,
+            partition,
+            store=context.store,
+            clock=context.clock,
+            spawn=context.spawn,
+            refresh_metadata=context.metadata_refresh.wait_briefly,
+            is_confirmed=context.replicas.reader.is_confirmed,
+            on_change=self.changed,
+        )
+        self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches)
         self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first
         self.is_closed = False
-        self._configure(manager.settings(group_id))
+        self._configure(context.settings(group_id))
 
     def _configure(self, settings: GroupSettings) -> None:
         self.settings = settings
@@ -83,7 +103,7 @@ class LedPartition:
                 self._leader = leader  # nobody has led in between, so the locks hold
             else:
                 self.close()
-        if not self.is_closed and (settings := self._manager.settings(self.group_id)) is not self.settings:
+        if not self.is_closed and (settings := self._context.settings(self.group_id)) is not self.settings:
             self._configure(settings)
             self._end_log_watch()
             self.changed()
@@ -92,7 +112,7 @@ class LedPartition:
     def close(self) -> None:
         """Forgets the state. Waiting members hear of the new leader, or go on with a new `LedPartition`."""
         self.is_closed = True
-        self._manager.forget(self.group_id, self.name)
+        self._unregister(self)
         self.state.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.reader.forget()
         self._end_log_watch()
@@ -115,7 +135,7 @@ class LedPartition:
         del self.members[member]
         self.waiting.pop(member, None)
         if self.state.core is not None:
-            self.state.core.release(member.member_id, self._manager.clock.monotonic_ms())
+            self.state.core.release(member.member_id, self._context.clock.monotonic_ms())
         self.changed()
 
     def line_up(self, member: AttachedMember) -> None:
@@ -141,14 +161,14 @@ class LedPartition:
         self, member_id: str, acknowledgements: Sequence[Acknowledgement]
     ) -> ErrorCode | asyncio.Future[ErrorCode]:
         """The outcome, or a future of it while the change is not stored."""
-        core, now_ms = self.state.core, self._manager.clock.monotonic_ms()
+        core, now_ms = self.state.core, self._context.clock.monotonic_ms()
         renews = any(each.type is AcknowledgeType.RENEW for each in acknowledgements)
         if core is None or (renews and not self.settings.share_renew_acknowledge_enable):
             return ErrorCode.INVALID_RECORD_STATE
         if error := core.acknowledge(member_id, acknowledgements, now_ms):
             return error
         for first_offset, last_offset, kind, _ in acknowledgements:
-            self._manager.acknowledged[kind] += last_offset - first_offset + 1
+            self._context.acknowledged[kind] += last_offset - first_offset + 1
         self.changed()
         if core.sequence == core.stored_sequence:
             return ErrorCode.NONE
@@ -157,7 +177,11 @@ class LedPartition:
     # --- the state writer ------------------------------------------------------------------------------------
 
     def next_write(self) -> StateWrite | None:
-        return self.state.next_write(self._leader)
+        write, core = self.state.next_write(self._leader), self.state.core
+        if write is not None and core is not None and core.dropped:
+            self._context.report_dropped(self.group_id, str(self._leader), core.dropped)
+            core.dropped = 0
+        return write
 
     def written(self, write: StateWrite, error: ErrorCode) -> None:
         self.state.written(write, error)
@@ -174,8 +198,18 @@ class LedPartition:
         if not is_writing and self.state.core is not None and self.state.core.dead_letter_ranges():
             from .dead_letter_writer import DeadLetterWriter  # most groups have no dead-letter topic
 
-            writer = DeadLetterWriter(self._manager, self)
-            self._dead_letters = writer, self._manager.spawn(writer.write_all())
+            writer = DeadLetterWriter(
+                self.group_id,
+                self.partition,
+                self.state,
+                settings=lambda: self.settings,
+                forwarder=self._context.forwarder,
+                submit=self._context.submit,
+                clock=self._context.clock,
+                on_change=self.changed,
+                on_problem=self._on_problem,
+            )
+            self._dead_letters = writer, self._context.spawn(writer.write_all())
 
     # --- after each event ------------------------------------------------------------------------------------
 
@@ -190,7 +224,7 @@ class LedPartition:
     def _write(self) -> None:
         core = self.state.core
         if core is not None and core.sequence > core.stored_sequence:
-            self._manager.writer.add(self)
+            self._context.writer.add(self)
 
     def serve_earlier(self) -> None:
         """Serves the waiting members now, if that is due, so that a newcomer does not overtake them."""
@@ -198,7 +232,7 @@ class LedPartition:
             self._serve()
 
     def _serve(self) -> None:
-        has_news, now_ms = True, self._manager.clock.monotonic_ms()
+        has_news, now_ms = True, self._context.clock.monotonic_ms()
         for member in tuple(self.waiting):
             has_news = has_news and (bool(self.state.error) or self.next_offset(_ANYBODY, now_ms) is not None)
             if has_news or member.held_suspect:  # its end here lets the member take one of another partition
@@ -208,12 +242,12 @@ class LedPartition:
         if not self.refresh():
             return
         self._settling = None
-        now_ms = self._manager.clock.monotonic_ms()
+        now_ms = self._context.clock.monotonic_ms()
         if self.state.core is not None:
             if overdue := self.state.core.overdue_members(now_ms):
                 for member in (each for each in self.members if each.member_id in overdue):
                     member.on_expired(self.partition.topic, member.lock_duration_ms)
-            self._manager.expired_locks += self.state.core.expire(now_ms)
+            self._context.expired_locks += self.state.core.expire(now_ms)
         self._serve()
         self._write()
         self._write_dead_letters()
@@ -253,7 +287,7 @@ class LedPartition:
     def _time_passed(self) -> None:
         self._timer = None
         self.reader.lacks_memory = False
-        self.state.time_out(self._manager.clock.monotonic_ms())
+        self.state.time_out(self._context.clock.monotonic_ms())
         self.changed()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
@@ -13,27 +13,7 @@ from .fetch_builder import ShareFetchBuilder
 from .led_partition import LedPartition
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
-    from ...cluster.group_settings import GroupSettings
-    from ..replication.leader_replica import LeaderReplica
-    from ..replication.partition import Partition
-    from .state_writer import StateWriter
-
-
-class ManagerOfMembers(Protocol):
-    """What members use of `SharePartitionManager`."""
-
-    clock: Clock
-    settings: Callable[[str], GroupSettings]
-    writer: StateWriter
-
-    def leading(self, name: TopicIdPartition) -> tuple[Partition, LeaderReplica] | ErrorCode: ...
-
-    def led_partition(self, group_id: str, name: TopicIdPartition) -> LedPartition | ErrorCode: ...
-
-    def count_response(self, size_bytes: int) -> None: ...
-
-    def closed(self, member: ShareMember) -> None: ...
+    from .context import ShareContext
 
 
 class Wait(NamedTuple):
@@ -50,14 +30,26 @@ class ShareMember:
     It may acknowledge while it waits for records. Only one `acquire` waits at a time: a new one ends the previous wait.
     """
 
-    def __init__(self, manager: ManagerOfMembers, group_id: str, member_id: str) -> None:
-        self._manager = manager
+    def __init__(
+        self,
+        context: ShareContext,
+        group_id: str,
+        member_id: str,
+        find_partition: Callable[[str, TopicIdPartition], LedPartition | ErrorCode],
+        leadership_error: Callable[[TopicIdPartition], ErrorCode],
+        unregister: Callable[[ShareMember], None],
+    ) -> None:
+        """`leadership_error` returns NONE if this broker leads the partition. `unregister` is called on close."""
+        self._context = context
+        self._find_partition = find_partition
+        self._leadership_error = leadership_error
+        self._unregister = unregister
         self._wanted: dict[TopicIdPartition, None] = {}
         self._attached: dict[TopicIdPartition, LedPartition] = {}  # also those in which it only holds records
         self._first = 0  # the place among its partitions at which the next response begins
         self._reported: dict[TopicIdPartition, ErrorCode] = {}  # the errors in its last response
         self._wait: Wait | None = None
-        self._active_ms = manager.clock.monotonic_ms()
+        self._active_ms = context.clock.monotonic_ms()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._on_close: Callable[[], None] | None = None
         self.group_id: Final = group_id
@@ -69,7 +61,7 @@ class ShareMember:
 
     @property
     def lock_duration_ms(self) -> int:
-        return self._manager.settings(self.group_id).share_record_lock_duration_ms
+        return self._context.settings(self.group_id).share_record_lock_duration_ms
 
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
         """Changes the partitions to fetch from. The member's records in a removed partition are released."""
@@ -101,7 +93,7 @@ class ShareMember:
         self.end_wait()
         if self.is_closed:
             return []
-        if self._manager.settings(self.group_id).share_acquire_mode == "record_limit":
+        if self._context.settings(self.group_id).share_acquire_mode == "record_limit":
             limits = limits._replace(is_strict=True)
         for led in tuple(self._attached.values()):
             led.serve_earlier()
@@ -147,7 +139,7 @@ class ShareMember:
 
     def _finish(self, wait: Wait, got: list[Acquisition]) -> None:
         self._wait = None
-        self._active_ms = self._manager.clock.monotonic_ms()
+        self._active_ms = self._context.clock.monotonic_ms()
         wait.timer.cancel()
         for led in self._attached.values():
             led.waiting.pop(self, None)
@@ -161,12 +153,12 @@ class ShareMember:
         usable = [it for it in found.values() if isinstance(it, LedPartition)]
         cores = (led.state.core for led in self._attached.values())
         self.held_suspect = any(core is not None and core.holds_suspect(self.member_id) for core in cores)
-        self._active_ms = now_ms = self._manager.clock.monotonic_ms()
+        self._active_ms = now_ms = self._context.clock.monotonic_ms()
         builder = ShareFetchBuilder(self.member_id, limits, self.held_suspect, now_ms)
         got: list[Acquisition] = []
         if is_last_try or limits.min_bytes <= 1 or builder.finds(usable, limits.min_bytes):
             got = self._fill(builder, usable)
-            self._manager.count_response(builder.size_bytes)
+            self._context.count_response(builder.size_bytes)
         errors |= {each.partition: each.error for each in got if each.error}
         got = [each for each in got if not each.error]
         if not (got or is_last_try or errors.items() - self._reported.items()):
@@ -193,7 +185,7 @@ class ShareMember:
         if led is not None and led.refresh():
             return led
         self._attached.pop(name, None)
-        found = self._manager.led_partition(self.group_id, name)
+        found = self._find_partition(self.group_id, name)
         if isinstance(found, LedPartition):
             self._attached[name] = found
             found.attach(self)
@@ -204,7 +196,7 @@ class ShareMember:
         for name, _, _, ranges in acquisitions:
             led = self._attached.get(name)
             if led is not None and led.state.core is not None:
-                now_ms = self._manager.clock.monotonic_ms()
+                now_ms = self._context.clock.monotonic_ms()
                 for first_offset, last_offset, _ in ranges:
                     returned = Acknowledgement(first_offset, last_offset, AcknowledgeType.RETURN)
                     led.state.core.acknowledge(self.member_id, [returned], now_ms)
@@ -217,10 +209,10 @@ class ShareMember:
 
         After REQUEST_TIMED_OUT they have been applied, and may still be stored later.
         """
-        self._active_ms = self._manager.clock.monotonic_ms()
+        self._active_ms = self._context.clock.monotonic_ms()
         outcomes = {name: self._acknowledge(name, each) for name, each in acknowledgements.items()}
         if all(len(led.members) == 1 for led in self._attached.values()):  # no other member could share the write
-            self._manager.writer.begin(self.group_id)
+            self._context.writer.begin(self.group_id)
         return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
 
     def _acknowledge(
@@ -229,19 +221,18 @@ class ShareMember:
         led = self._attached.get(name)
         if led is not None and led.refresh():
             return led.acknowledge(self.member_id, acknowledgements)
-        found = self._manager.leading(name)
-        return found if isinstance(found, ErrorCode) else ErrorCode.INVALID_RECORD_STATE
+        return self._leadership_error(name) or ErrorCode.INVALID_RECORD_STATE
 
     def close_when_idle(self, on_close: Callable[[], None]) -> None:
-        """For a member that may vanish unnoticed. `on_close` is called on any kind of close."""
+        """Closes the member once it has been silent for too long. `on_close` is called on any kind of close."""
         self._on_close = on_close
         self._close_if_idle()
 
     def _close_if_idle(self) -> None:
-        settings = self._manager.settings(self.group_id)
+        settings = self._context.settings(self.group_id)
         left_ms = settings.share_record_lock_duration_ms + settings.share_session_timeout_ms
         if self._wait is None:
-            left_ms -= self._manager.clock.monotonic_ms() - self._active_ms
+            left_ms -= self._context.clock.monotonic_ms() - self._active_ms
         if left_ms > 0:
             self._idle_timer = asyncio.get_running_loop().call_later(left_ms / 1000, self._close_if_idle)
         else:
@@ -252,7 +243,7 @@ class ShareMember:
         self.end_wait()
         for led in self._attached.values():
             if led.state.core is not None:
-                led.state.core.release(self.member_id, self._manager.clock.monotonic_ms(), is_orderly=True)
+                led.state.core.release(self.member_id, self._context.clock.monotonic_ms(), is_orderly=True)
         self.close()
 
     def close(self) -> None:
@@ -262,7 +253,7 @@ class ShareMember:
         self.end_wait()
         self.change_partitions((), [*self._wanted, *self._attached])
         self.is_closed = True
-        self._manager.closed(self)
+        self._unregister(self)
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         on_close, self._on_close = self._on_close, None

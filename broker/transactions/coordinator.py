@@ -24,12 +24,13 @@ from ..coordination.keys import fits, partition_of
 from ..coordination.shard import ShardState
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
+from ..membership.producer_ids import ProducerIds
 from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
 from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from .metadata import PRODUCER_EPOCH_MAX, STATE_TITLES
-from .producer_id_supply import ProducerIdSource, ProducerIdSupply
+from .producer_id_supply import ProducerIdSupply
 from .producer_session import ProducerSession
 from .requests import (
     AddPartitionsRequest,
@@ -87,7 +88,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         submit: Submit,
         clock: Clock,
         on_fatal: Callable[[Exception], None],
-        producer_ids: ProducerIdSource,
+        producer_ids: ProducerIds,
         markers: MarkerSender,
         epoch_max: int = PRODUCER_EPOCH_MAX,
     ) -> None:

@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import LeaderEpoch, TopicId, TopicPartition
+from ...proto.identifiers import LeaderEpoch, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ..replication.produce import Appender
 from ..replication.transactions.verification import AddedPartition
 from .requests import TransactionPartition
 
@@ -47,30 +48,12 @@ class EndedTransaction(NamedTuple):
         return zip(self.partitions, self.leader_epochs or [None] * len(self.partitions), strict=True)
 
 
-class MarkerAppender(Protocol):
-    """What this needs of `replication.produce.Appender`."""
-
-    def append_marker(
-        self,
-        topic_partition: TopicPartition,
-        topic_id: TopicId | None,
-        marker: TransactionMarker,
-        transaction_version: int,
-        timeout_ms: int,
-        leader_epoch: LeaderEpoch | None,
-    ) -> Awaitable[ErrorCode]:
-        """Appends the marker, and waits until all replicas in sync have it."""
-
-    def partition_added(self, topic_partition: TopicPartition, topic_id: TopicId | None, added: AddedPartition) -> None:
-        """Remembers that the partition belongs to a transaction, if this broker leads it."""
-
-
 class MarkerWriter:
     """Lives on the broker's event loop."""
 
     def __init__(
         self,
-        appender: MarkerAppender,
+        appender: Appender,
         end_group_transaction: EndGroupTransaction,
         image: Callable[[], MetadataImage],
     ) -> None:

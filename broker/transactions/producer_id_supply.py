@@ -6,27 +6,21 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Final, Protocol
+from typing import Final
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import ProducerId
+from ..membership.producer_ids import ProducerIds
 
 logger = logging.getLogger(__name__)
 
 _RETRY_MS: Final = 500
 
 
-class ProducerIdSource(Protocol):
-    """Gives out ids (`membership.producer_ids.ProducerIds`)."""
-
-    async def next_id(self) -> ProducerId:
-        """:raises KafkaError: no controller gave any."""
-
-
 class ProducerIdSupply:
     """Lives on one event loop. `run` must run in the background."""
 
-    def __init__(self, source: ProducerIdSource) -> None:
+    def __init__(self, source: ProducerIds) -> None:
         self._source = source
         self._ids: list[ProducerId] = []
         self._reserved_count = 0

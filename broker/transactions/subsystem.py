@@ -11,15 +11,16 @@ from ...proto.identifiers import BrokerId
 from ...transport.node_network import TCP, NodeNetwork
 from ..coordination.state_log import StateLogs
 from ..coordination.state_topic import Submit
+from ..membership.producer_ids import ProducerIds
 from ..peers.links import Links
 from ..peers.service import ForwardingService
+from ..replication.produce import Appender
 from ..replication.transactions.verification import VerificationRequest
 from .config import TransactionConfig
 from .coordinator import TransactionCoordinator
 from .marker_sender import LeaderMarkerSender
-from .marker_writer import EndGroupTransaction, MarkerAppender, MarkerWriter
+from .marker_writer import EndGroupTransaction, MarkerWriter
 from .peers import GrpcPeers
-from .producer_id_supply import ProducerIdSource
 from .service import TransactionService
 from .verification_client import VerificationClient
 
@@ -54,11 +55,11 @@ class TransactionSubsystem:
         self,
         *,
         config: TransactionConfig,
-        appender: MarkerAppender,
+        appender: Appender,
         end_group_transaction: EndGroupTransaction,
         logs: StateLogs,
         submit: Submit,
-        producer_ids: ProducerIdSource,
+        producer_ids: ProducerIds,
         on_fatal: Callable[[Exception], None],
     ) -> None:
         """Creates the components that need the replicas."""

@@ -28,6 +28,7 @@ from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
+from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
 from klamm.broker.shares.partition_manager import SharePartitionManager
@@ -144,7 +145,7 @@ class OneBroker:
             is_connected=lambda _: True,
             ask_broker=self._ask_broker,
         )
-        self.share_manager = SharePartitionManager(
+        share_context = ShareContext(
             replicas=self.replica_manager,
             store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, self.groups.write_share_state, clock),
             forwarder=Forwarder(BrokerId(1), lambda: self._seen, forwarding, self.replica_manager, self.next_id),
@@ -152,9 +153,9 @@ class OneBroker:
             settings=self.groups.settings.of,
             image=lambda: self._seen,
             clock=clock,
-            sessions_max=settings.groups.share.max_share_sessions,
             on_fatal=self.failures.append,
         )
+        self.share_manager = SharePartitionManager(share_context, sessions_max=settings.groups.share.max_share_sessions)
         self.transactions.build(
             config=TransactionConfig(topic_replication_factor=1),
             appender=self.replica_manager.appender,

@@ -15,6 +15,7 @@ from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
+from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
@@ -85,7 +86,7 @@ class ShareLeader:
         self.forwarder = Forwarder(
             BrokerId(1), lambda: broker.cluster.image, ForwardingService(), broker.replica_manager, self._producer_id
         )
-        self.share_manager = SharePartitionManager(
+        share_context = ShareContext(
             replicas=broker.replica_manager,
             store=self.store,
             forwarder=self.forwarder,
@@ -93,9 +94,9 @@ class ShareLeader:
             settings=lambda _: self.settings,
             image=lambda: broker.cluster.image,
             clock=self,
-            sessions_max=sessions_max,
             on_fatal=broker.failures.append,
         )
+        self.share_manager = SharePartitionManager(share_context, sessions_max=sessions_max)
 
     async def _producer_id(self) -> ProducerId:
         return ProducerId(1_000 + next(self._producer_ids))

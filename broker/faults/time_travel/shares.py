@@ -22,5 +22,5 @@ class ShareTimeTravel:
         self._last_began_ms = began_ms
         for led in tuple(self._share_manager.partitions):
             if led.state.core is not None:
-                led.state.core.age(duration_ms, self._share_manager.clock.monotonic_ms())
+                led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms())
                 led.changed()

@@ -173,7 +173,7 @@ MUTANTS: Final = (
         rewrite(
             DeadLetterWriter,
             "_write",
-            ("if name == self._origin.topic:", "if dead_letter_problem(self._led.settings, image):"),
+            ("if name == self._origin.topic:", "if dead_letter_problem(self._settings(), image):"),
         ),
     ),
     _mutant(

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition
 from klamm.broker.shares.fetch_builder import ShareFetchBuilder
 from klamm.broker.shares.led_partition import LedPartition
@@ -43,7 +44,7 @@ class Job:
 @dataclass
 class Delivery:
     job: Job
-    share_manager: SharePartitionManager
+    leader: ShareContext
     member_id: str
     count: int
     due_ms: int  # the end of the lock; after the delivery, of the pause
@@ -69,7 +70,7 @@ class ShareOracle:
         self._now_ms = now_ms
         # The last delivery of each offset, by partition and state epoch.
         self._epochs: defaultdict[tuple[int, int], dict[int, Delivery]] = defaultdict(dict)
-        self._sessions: dict[tuple[SharePartitionManager, str], Collection[int]] = {}
+        self._sessions: dict[tuple[ShareContext, str], Collection[int]] = {}
         self.jobs: dict[tuple[int, int, bytes | None], Job] = {}
         self.applied: list[tuple[Delivery, AcknowledgeType]] = []  # by the acknowledgement that a leader got last
         self.delivery_count = 0
@@ -95,7 +96,7 @@ class ShareOracle:
             return
         number, member_id, now_ms = led.name.partition, builder._demand.member_id, self._now_ms()
         deliveries, values = self._epochs[number, led.state.state_epoch], values_of(acquisition)
-        if number not in self._sessions.get((led._manager, member_id), ()):
+        if number not in self._sessions.get((led._context, member_id), ()):
             self._report("S8", f"{member_id} got records of partition {number}, which is not in its session")
         for first_offset, last_offset, count in acquisition.ranges:
             for offset in range(first_offset, last_offset + 1):
@@ -103,7 +104,7 @@ class ShareOracle:
                 job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
                 self._check(job, deliveries.get(offset), member_id, count)
                 deliveries[offset] = Delivery(
-                    job, led._manager, member_id, count, now_ms + self._rules.lock_duration_ms
+                    job, led._context, member_id, count, now_ms + self._rules.lock_duration_ms
                 )
                 job.next_count = count
                 job.is_archived |= count >= self._rules.delivery_count_limit
@@ -173,10 +174,10 @@ class ShareOracle:
         change: Callable[[], object],
     ) -> None:
         """Calls `change`, after which the member's session at this leader has these partitions."""
-        self._sessions[share_manager, member_id] = numbers
+        self._sessions[share_manager.context, member_id] = numbers
         for (number, _), epoch in self._epochs.items():
             for each in () if number in numbers else epoch.values():
-                if each.member_id == member_id and each.share_manager is share_manager and not each.has_ended:
+                if each.member_id == member_id and each.leader is share_manager.context and not each.has_ended:
                     each.has_ended, each.due_ms = True, 0
         change()
         for led in share_manager.partitions:

@@ -17,6 +17,7 @@ from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.links import Link
 from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaManager
+from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
 from klamm.broker.shares.partition_manager import SharePartitionManager
@@ -78,7 +79,7 @@ class ShareBroker(TransactionBroker):
         links.to = link_to  # type: ignore[method-assign]
         groups = super().new_groups(manager, ask_broker=partial(ask_over, links))
         store = CoordinatorStore(groups.coordinator_of, partial(ask_over, links), groups.write_share_state, self.clock)
-        self.share_manager = SharePartitionManager(
+        share_context = ShareContext(
             replicas=manager,
             store=self.world.stored.watching(store),
             forwarder=self.forwarder,
@@ -86,9 +87,9 @@ class ShareBroker(TransactionBroker):
             settings=self._settings_of,
             image=lambda: self.image,
             clock=self.clock,
-            sessions_max=100,
             on_fatal=self.world.fatal,
         )
+        self.share_manager = SharePartitionManager(share_context, sessions_max=100)
         answers = LeaderAnswers(manager, self.share_manager, lambda: self.image)
         self.forwarder.service.handlers["share_state"] = StateService(groups, answers).handle
         return groups

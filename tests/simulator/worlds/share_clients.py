@@ -186,11 +186,15 @@ class Member:
             added = [name for number, name in names.items() if number in numbers]
             removed = [name for number, name in names.items() if number not in numbers]
             change = partial(session.member.change_partitions, added, removed)
-            self.world.oracle.change_session(session.member._manager, self.member_id, numbers, change)
+            self.world.oracle.change_session(
+                self.world.brokers[session.broker_id].share_manager, self.member_id, numbers, change
+            )
 
     def _disconnect(self) -> None:
         for session in filter(self._is_open, self._sessions):
-            self.world.oracle.change_session(session.member._manager, self.member_id, (), session.member.close)
+            self.world.oracle.change_session(
+                self.world.brokers[session.broker_id].share_manager, self.member_id, (), session.member.close
+            )
         self._sessions.clear()
 
 

@@ -151,7 +151,7 @@ async def test_a_waiting_member_is_woken_by_a_release_a_close_and_the_end_of_a_l
     other.close()
     assert await ranges(waiting) == [(0, 0, 3)]
     assert await ranges(take(third)) == [(0, 0, 4)]
-    assert it.share_manager.expired_locks >= 1
+    assert it.share_manager.context.expired_locks >= 1
     assert await say(it, other, 0, 0, ACCEPT) is ErrorCode.INVALID_RECORD_STATE
 
 
@@ -448,7 +448,7 @@ async def test_records_that_are_archived_without_dead_letters_are_counted_and_lo
     member = it.member("a")
     await it.fill(4)
     await take(member)
-    with TestCase().assertLogs("klamm.broker.shares.partition_manager", "WARNING") as log:
+    with TestCase().assertLogs("klamm.broker.shares.context", "WARNING") as log:
         await say(it, member, 0, 1, AcknowledgeType.REJECT)
         await say(it, member, 2, 3, ACCEPT)
     [line] = log.output

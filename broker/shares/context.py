@@ -1,0 +1,111 @@
+"""The services and counters that all share partitions and members of one broker have in common."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final
+
+from ...cluster.process.bounded_log import BoundedLog
+from ...cluster.process.eager_start import start_eagerly
+from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
+from ...transport.cancellation import end_tasks
+from ..coordination.metadata_refresh import MetadataRefresh
+from .cut_batches import CutBatches
+from .state_writer import StateWriter
+
+if TYPE_CHECKING:
+    from ...cluster.clock import Clock
+    from ...cluster.group_settings import GroupSettings
+    from ...cluster.image import MetadataImage
+    from ..coordination.state_topic import Submit
+    from ..peers.forwarder import Forwarder
+    from ..replication.replica_manager import ReplicaManager
+    from .delivery import AcknowledgeType
+    from .stored_state import StateStore
+
+logger = logging.getLogger(__name__)
+
+_HAND_OVER_SECONDS: Final = 0.1
+"""How long a large response counts against the memory limit here. After that, its listener counts it."""
+
+
+class ShareContext:
+    """One per broker."""
+
+    def __init__(
+        self,
+        *,
+        replicas: ReplicaManager,
+        store: StateStore,
+        forwarder: Forwarder,
+        submit: Submit,
+        settings: Callable[[str], GroupSettings],
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+        on_fatal: Callable[[Exception], None],
+    ) -> None:
+        """`settings` returns the same object for a group until they change. `on_fatal` is called after a bug.
+        `forwarder` writes dead letters, and `submit` creates their topics."""
+        self._on_fatal = on_fatal
+        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._log = BoundedLog(logger)
+        self.replicas = replicas
+        self.store = store
+        self.forwarder = forwarder
+        self.submit = submit
+        self.settings = settings
+        self.image = image
+        self.clock = clock
+        self.metadata_refresh = MetadataRefresh(image, submit)
+        self.writer = StateWriter(store, self._start)
+        self.cut_batches = CutBatches()
+        # The numbers of records since the broker started.
+        self.acknowledged: Counter[AcknowledgeType] = Counter()
+        self.expired_locks = 0
+        self.dropped = 0
+
+    def report_dropped(self, group_id: str, partition: str, count: int) -> None:
+        """Reports records that were archived without a dead letter. Only this report distinguishes them from accepted
+        ones.
+        """
+        self.dropped += count
+        message = "jobs_dropped group=%r partition=%s count=%d: the group has no dead-letter topic"
+        self._log.warning(message, group_id, partition, count)
+
+    def count_response(self, size_bytes: int) -> None:
+        """Counts a large response at once, so that members served in the same moment do not each read a large batch."""
+        if size_bytes > USUAL_BATCH_BYTES_MAX:
+            key, responses = object(), self.replicas.large_responses
+            responses.hold(key, size_bytes, lambda: None)
+            asyncio.get_running_loop().call_later(_HAND_OVER_SECONDS, responses.release, key)
+
+    async def cancel_tasks(self) -> None:
+        await end_tasks(*self._tasks)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Runs `work` in a task, until it ends or `cancel_tasks` is called."""
+        task = asyncio.create_task(work, name="share-partitions")
+        self._tasks[task] = None
+        task.add_done_callback(self._task_ended)
+        return task
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        try:
+            rest = start_eagerly(work)
+        except Exception as error:  # noqa: BLE001  # outermost, as if it had been a task
+            self._fail(error)
+        else:
+            if rest is not None:
+                self.spawn(rest)
+
+    def _task_ended(self, task: asyncio.Task[None]) -> None:
+        del self._tasks[task]
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
+        logger.error("share_task_failed", exc_info=error)
+        self._on_fatal(error)
