@@ -38,9 +38,8 @@ from .membership.metadata_store import MetadataStore, read_replicas
 from .membership.peer_watch import PeerWatch
 from .membership.producer_ids import ProducerIds
 from .membership.stall_watch import StallWatch
-from .monitoring.broker_metrics import BrokerMetrics
+from .monitoring.broker_metrics import BrokerMetrics, security_families
 from .monitoring.remote_offsets import RemoteOffsets
-from .monitoring.security_metrics import security_families
 from .peers.forwarder import Forwarder
 from .peers.service import ForwardingService
 from .reconfiguration import ReconfigurableParts
@@ -49,8 +48,8 @@ from .replication.streams.high_watermarks import ask_leaders
 from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS
 from .replication.streams.transport import GrpcReplicaTransport
 from .rpc.admin import AdminCommands
+from .rpc.client_listing import Listeners
 from .rpc.connection_watch import ConnectionWatch
-from .rpc.connections import Listeners
 from .rpc.logins import GrpcLogins
 from .rpc.records import RecordsService
 from .rpc.service import BrokerService

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.image import MetadataImage
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
+from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, ELEMENTS_MAX
 from ..membership.commands import AdminCommands
 from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
@@ -18,7 +19,6 @@ from .client_watch import ClientWatch
 from .commands import ClientCommands
 from .groups import ClientGroups
 from .partitions import ClientPartitions
-from .request_limit import entries_max
 from .share_offsets import ClientShareOffsets
 from .throttle import ClientThrottle
 from .transactions import ClientTransactions
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     from ..replication.replica_manager import ReplicaManager
     from ..transactions.coordinator import TransactionCoordinator
     from ..transactions.marker_writer import MarkerWriter
+
+_OF_OPERATORS: Final = (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.CREATE)
+"""Rights to the cluster. Their owners also name what does not exist yet, or all groups, users and ACLs."""
+_ENTRIES_PER_NAME: Final = 2
+"""A fetch can add a partition to its session in one list, and remove it in another."""
 
 
 class BrokerParts(Protocol):
@@ -95,7 +100,7 @@ class ClientView:
         return self.broker.authorizer.allows(self.client, operation, resource_type, name, audited=audited)
 
     def entries_max(self) -> int:
-        """See `request_limit.py`. Ask only for requests with more entries than anybody may send."""
+        """See the function `entries_max`. Ask only for requests with more entries than anybody may send."""
         return entries_max(self.rights, self.broker.image())
 
     @property
@@ -129,3 +134,19 @@ class ClientView:
     @property
     def transactions(self) -> ClientTransactions:
         return ClientTransactions(self.broker.transactions, self.broker.marker_writer, self.rights)
+
+
+def entries_max(client: Client, image: MetadataImage) -> int:
+    """How many entries a request may have, by the rights of its client. Both listeners count them before any work.
+
+    Each entry of a request is decoded, refused and answered on the event loop, while all other clients wait. So a
+    client may send only about as many as it could have a use for: a fixed number, and more for each partition that it
+    may see.
+
+    The most entries that a request may have, all its lists together. It takes a look at every topic.
+    """
+    if any(client.may(operation, ResourceType.CLUSTER, audited=False) for operation in _OF_OPERATORS):
+        return ELEMENTS_MAX
+    visible = client.topics(Operation.DESCRIBE, image.topics, audited=False)
+    names = sum(1 + len(image.topics[topic].partitions) for topic in visible)
+    return min(ELEMENTS_FOR_ANYBODY + _ENTRIES_PER_NAME * names, ELEMENTS_MAX)

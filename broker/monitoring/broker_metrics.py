@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sized
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence, Sized
 from typing import Final
 
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
@@ -16,12 +17,13 @@ from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
 from ..membership.lifecycle import BrokerLifecycle, BrokerState
 from ..replication.partitions import Partitions
+from ..security.authorizer import Authorizer
+from ..security.login_counts import LoginCounts
 from ..shares.partition_manager import SharePartitionManager
 from .group_metrics import group_families
 from .partition_metrics import partition_families, replica_families, traffic_families
-from .queue_metrics import QueueMetrics
 from .remote_offsets import RemoteOffsets
-from .share_metrics import share_families
+from .share_metrics import QueueMetrics, share_families
 
 QUANTILES: Final = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)
 _BROKER_STATES: Final = {  # as numbers, from Apache Kafka's BrokerState
@@ -201,3 +203,22 @@ class BrokerMetrics:
 def _camel_case(name: str) -> str:
     """Kafka's name of an API."""
     return "".join(word.capitalize() for word in name.split("_"))
+
+
+def security_families(listeners: Sequence[str], logins: LoginCounts, authorizer: Authorizer) -> Iterator[Family]:
+    """`listeners` are the names of those with logins. A broker without security has none of these metrics."""
+
+    def samples(counts: Counter[str]) -> Iterator[Sample]:
+        return (Sample(counts[name], f'{label("listener", name)},networkProcessor="0"') for name in listeners)
+
+    if listeners:
+        prefix = "kafka_server_socket_server_metrics"
+        yield counter(f"{prefix}_successful_authentication_total", "Logins.", *samples(logins.successful))
+        yield counter(f"{prefix}_failed_authentication_total", "Logins that were refused.", *samples(logins.failed))
+        yield gauge(
+            f"{prefix}_expired_connections_killed_count",
+            "Kafka connections that were closed because their client did not log in again (KIP-368).",
+            *samples(logins.expired),
+        )
+    if authorizer.enabled:
+        yield counter("klamm_access_denials_total", "How often this broker has refused a right.", authorizer.denials)

@@ -1,6 +1,6 @@
 """When a leader has appended its latest records, roughly. Their timestamps do not tell: producers choose those. Pure.
 
-A share group needs this if the leader could not be reached when the group began (groups/share/start_offsets.py).
+A share group needs this if the leader could not be reached when the group began (groups/share/state_keeper.py).
 """
 
 from __future__ import annotations

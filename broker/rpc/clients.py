@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Set
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Final
 
+from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.acls import normal_host
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
+from ...proto.identifiers import GRPC_LISTENER
 from ..access.client_warnings import ClientWarnings
+from ..access.connections import OpenConnection
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
 from ..membership.commands import AdminCommands
@@ -19,10 +25,12 @@ from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
-from .callers import Callers
 from .errors import Context
 from .logins import GrpcLogins
-from .peer import client_host, client_id
+from .peer import client_host, client_id, client_software, peer_address
+
+CALLERS_MAX: Final = 10_000
+"""The caller that has been silent for longest makes room. It is listed again after its next call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,3 +63,58 @@ class ServedParts:
         client.software = SDK_SOFTWARE
         self.callers.saw(context, client.called, identity.principal)
         return client
+
+
+@dataclass(slots=True)
+class _Caller:
+    client_id: str
+    software: str
+    first_ms: int
+    last_ms: int = 0
+    user: str = ""
+
+
+class Callers:
+    """Who is at the other end of each gRPC connection, for the list of clients.
+
+    gRPC reports neither new connections nor closed ones. So each call leaves a note here, and a list compares the notes
+    with the open sockets. A produce stream leaves one note, not one for each request.
+
+    One per broker.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._callers: OrderedDict[str, _Caller] = OrderedDict()  # by gRPC's name of the peer
+        self._streams: dict[object, str] = {}  # the peer of each open stream
+
+    def saw(self, context: Context, client_id: str, user: str) -> None:
+        """Notes a call."""
+        peer, now_ms = context.peer(), self._clock.monotonic_ms()
+        caller = self._callers.get(peer)
+        if caller is None or caller.client_id != client_id:  # another client may get the port of a closed connection
+            caller = self._callers[peer] = _Caller(client_id, client_software(context), now_ms)
+        caller.last_ms, caller.user = now_ms, user
+        self._callers.move_to_end(peer)
+        if len(self._callers) > CALLERS_MAX:
+            self._callers.popitem(last=False)
+
+    @contextmanager
+    def streaming(self, context: Context) -> Iterator[None]:
+        """For the time of a produce stream, during which nobody knows whether its connection is idle."""
+        stream = object()
+        self._streams[stream] = context.peer()
+        try:
+            yield
+        finally:
+            del self._streams[stream]
+
+    def connections(self, open_peers: Set[tuple[str, int]]) -> Iterator[OpenConnection]:
+        """Those of the open connections over which a client has made a call. Hosts have the form of `normal_host`."""
+        now_ms, streaming = self._clock.monotonic_ms(), set(self._streams.values())
+        for peer, caller in self._callers.items():
+            host, port = peer_address(peer)
+            if (host := normal_host(host), port) in open_peers:
+                idle_ms = None if peer in streaming else now_ms - caller.last_ms
+                names = caller.client_id, caller.software, caller.user
+                yield OpenConnection(host, port, GRPC_LISTENER, *names, now_ms - caller.first_ms, idle_ms)

@@ -1,6 +1,6 @@
 """Stands before every method for clients: no request with more entries than its client's rights explain.
 
-The limit is that of `access/request_limit.py`. A request beyond it is not even parsed. A broker without an authorizer
+The limit is that of `access/view.py`. A request beyond it is not even parsed. A broker without an authorizer
 has no such guard, because there every client has all rights.
 """
 

@@ -48,22 +48,17 @@ from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
-from .client_warnings import ClientWarningCalls
+from .client_listing import ClientListingCalls, Listeners
 from .clients import ServedParts
-from .connections import ConnectionCalls, Listeners
-from .damage import DamageCalls
 from .description import leader_hint
-from .digests import DigestCalls
 from .errors import Context, abort, check_count
 from .large_batches import LargeBatches, size_of
 from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
 from .produce_stream import Begin, ProduceStream
-from .record_deletion import RecordDeletionCalls
+from .replicas import ReplicaCalls
 from .response_budget import ConnectionMemory, ResponseBudget
-from .rights import RightsCalls
 from .security import SecurityCalls
-from .set_aside import SetAsideCalls
 from .share_offsets import ShareOffsetCalls
 from .throttling import while_logged_in
 from .transactions import TransactionCalls
@@ -130,14 +125,9 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
 
 
 class BrokerService(
-    ClientWarningCalls,
-    ConnectionCalls,
-    DamageCalls,
-    DigestCalls,
-    RecordDeletionCalls,
-    RightsCalls,
+    ClientListingCalls,
     SecurityCalls,
-    SetAsideCalls,
+    ReplicaCalls,
     ShareOffsetCalls,
     TransactionCalls,
     broker_pb2_grpc.BrokerServicer,

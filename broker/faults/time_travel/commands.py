@@ -12,13 +12,18 @@ there is an advance, the work of `time_apply` is also done every second.
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
-from collections.abc import Callable
-from typing import Any, Final
+import os
+from collections.abc import Callable, Container
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
 from ....cluster.clock import Clock
 from ....cluster.image import MetadataImage
 from ....faults.agent.agent import Agent
+from ....faults.messages import ADVANCES_FILE
 from ....transport.cancellation import end_tasks
 from ...config import BrokerConfig
 from ...coordination.shard import ShardState
@@ -26,12 +31,15 @@ from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
 from ...shares.partition_manager import SharePartitionManager
 from ...transactions.coordinator import TransactionCoordinator
-from .advance_files import AdvanceFiles
+from ...transactions.metadata import TransactionMetadata
+from .advances import Advance, Advances
 from .clients import Clients
 from .groups import GroupTimeTravel
 from .logs import LogTimeTravel
-from .shares import ShareTimeTravel
-from .transactions import age_transactions
+
+if TYPE_CHECKING:
+    from ...shares.partition_manager import SharePartitionManager
+    from ...transactions.shard import TransactionShard
 
 logger = logging.getLogger(__name__)
 
@@ -132,3 +140,103 @@ class TimeCommands:
             "metadata_offset": image.end_offset,
             "unfenced": [broker_id for broker_id, broker in image.brokers.items() if not broker.fenced],
         }
+
+
+class ShareTimeTravel:
+    """Ages the locks and retry pauses of share groups. They end with the leadership, so each is aged only once."""
+
+    def __init__(self, share_manager: SharePartitionManager) -> None:
+        self._share_manager = share_manager
+        self._last_began_ms = 0
+
+    def apply(self, began_ms: int, duration_ms: int) -> None:
+        """The kit repeats an advance until all its effects are there."""
+        if began_ms <= self._last_began_ms:
+            return
+        self._last_began_ms = began_ms
+        for led in tuple(self._share_manager.partitions):
+            if led.state.core is not None:
+                led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms())
+                led.changed()
+
+
+def age_transactions(coordinator: TransactionCoordinator, advances: Advances, dead: Container[str]) -> list[str]:
+    """Aborts the transactions whose time is over, and those of the ids in `dead`. Forgets ids that are too old.
+
+    Returns what is not finished yet.
+    """
+    waiting = []
+    for shard in coordinator.shards():
+        for entry in tuple(shard.entries.values()) if shard.state is ShardState.ACTIVE else ():
+            transaction, metadata = entry.machine, entry.machine.metadata
+            if metadata is None:
+                waiting.append(f"the expiry of the transactional id {entry.key} is not replicated")
+            elif (entry.key in dead and metadata.started_ms is not None) or _is_due(metadata, shard, advances):
+                now_ms = shard.clock.monotonic_ms()
+                transaction.hurry(now_ms)
+                shard.carry_out(entry, transaction, transaction.tick(now_ms))
+                waiting.append(f"the transactional id {entry.key} is still in the state {metadata.state.title}")
+    return waiting
+
+
+def _is_due(metadata: TransactionMetadata, shard: TransactionShard, advances: Advances) -> bool:
+    if metadata.started_ms is None and not metadata.state.is_prepare:
+        since_ms, limit_ms = metadata.updated_ms, shard.context.transactions.expiration_ms
+        added_ms = advances.for_stored(since_ms)
+    else:
+        since_ms = metadata.started_ms or metadata.updated_ms
+        limit_ms = 0 if metadata.state.is_prepare else metadata.timeout_ms  # its end must be stored, to be aged
+        added_ms = advances.for_transaction(since_ms)
+    return added_ms > 0 and shard.clock.wall_ms() - since_ms + added_ms >= limit_ms
+
+
+class AdvanceFiles:
+    """Keeps the advances in files, so that they hold for a broker that restarts, or was down or paused at the time.
+
+    All brokers share one file beside the control socket. That goes when the whole cluster stops, so each has a copy in
+    its log folder, too. Neither is synced: a test cluster need not survive a power cut.
+    """
+
+    def __init__(self, shared_folder: Path, own_folder: Path) -> None:
+        self.advances = Advances()
+        self._shared, self._own = shared_folder / ADVANCES_FILE, own_folder / ADVANCES_FILE
+        self._values: dict[str, Any] = {}  # as in the files: the advances as JSON, by the time at which they began
+        self._version: tuple[int, int] | None = None  # of the shared file, when it was last read
+        with suppress(FileNotFoundError, ValueError):
+            self._take(json.loads(self._own.read_bytes()))
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Takes up what other brokers have written."""
+        with suppress(FileNotFoundError, ValueError):
+            status = self._shared.stat()
+            if (status.st_ino, status.st_mtime_ns) != self._version:
+                self._version = (status.st_ino, status.st_mtime_ns)
+                values = json.loads(self._shared.read_bytes())
+                if values != self._values:
+                    self._take(values)
+                    self._write(self._own)
+
+    def put(self, advance: dict[str, Any]) -> None:
+        """Adds an advance, or replaces an earlier step of it."""
+        self.refresh()
+        self._store({**self._values, str(advance["began_ms"]): advance})
+
+    def clear(self) -> None:
+        self.refresh()
+        self._store({})
+
+    def _store(self, values: dict[str, Any]) -> None:
+        if values != self._values:
+            self._take(values)
+            self._write(self._shared)
+            self._write(self._own)
+
+    def _take(self, values: dict[str, Any]) -> None:
+        self._values = values
+        self.advances.replace(map(Advance.from_json, values.values()))
+
+    def _write(self, path: Path) -> None:
+        new = path.with_name(f"{ADVANCES_FILE}.{os.getpid()}")
+        new.write_text(json.dumps(self._values))
+        new.replace(path)

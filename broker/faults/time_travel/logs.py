@@ -19,8 +19,7 @@ from ...log.partition_log import PartitionLog
 from ...log.retention import SegmentAge
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
-from . import log_rules
-from .advances import Advances, AgedPart, added_below
+from .advances import Advances, AgedPart, added_below, compacted_below, deleted_below, expired_below, written_ms
 
 _PASSES_MAX: Final = 3
 """Compaction removes the last records of a transaction in one pass, and its marker in the next."""
@@ -56,7 +55,7 @@ class LogTimeTravel:
             log, leads = partition.log, partition.leader is not None
             end_offset = log.log_end_offset if leads else partition.high_watermark
             if end_offset:
-                times = [log_rules.written_ms(each, now_ms) for each in _segments(log) if each.size_bytes]
+                times = [written_ms(each, now_ms) for each in _segments(log) if each.size_bytes]
                 ends[str(partition.topic_id_partition)] = [leads, end_offset, max(times, default=now_ms)]
             if leads and end_offset:
                 log.roll(now_ms)
@@ -119,7 +118,7 @@ class LogTimeTravel:
         log, leader = partition.log, partition.leader
         if leader is None or log.damage:
             return []
-        wanted = log_rules.deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
+        wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
         if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
             leader.advance_log_start_to(Offset(start))
         starts, in_sync = leader.follower_log_starts, self._in_sync(partition)
@@ -133,7 +132,7 @@ class LogTimeTravel:
         if not cleaner.may_clean(log):
             return False
         now_ms = self._clock.wall_ms()
-        wanted = min(log_rules.compacted_below(parts, log.config, now_ms), partition.last_stable_offset)
+        wanted = min(compacted_below(parts, log.config, now_ms), partition.last_stable_offset)
         if wanted <= log.log_start_offset:
             return False
         segment = log.segments.containing(wanted - 1)
@@ -142,7 +141,7 @@ class LogTimeTravel:
         if wanted > log.cleaned_to:
             await log.flush()
             await cleaner.clean_now(key, wanted, 0)
-        expired = min(log_rules.expired_below(parts, log.config, now_ms), wanted)
+        expired = min(expired_below(parts, log.config, now_ms), wanted)
         if expired > log.removal_marks.removable_below():
             return len(self._in_sync(partition)) >= partition.replication_factor
         if expired and self._purged.get(str(key)) != (expired, len(parts)):

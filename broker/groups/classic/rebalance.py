@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from ....cluster.invariant import invariant
@@ -31,7 +32,6 @@ from ...coordination.effects import Append, StateRecord, Ticket, Token
 from ..group_config import GroupConfig
 from ..group_request import UNKNOWN_MEMBER_ID, GroupState, JoinResult, SyncResult
 from ..records import GroupMetadata, MemberMetadata, group_metadata_record
-from .initial_delay import InitialDelay
 from .members import Member
 from .pending_append import AssignmentAppend, EmptyAppend, PendingAppend, PendingAppends
 from .sessions import Sessions
@@ -50,6 +50,7 @@ _FROM: Final = {
 _REASON_MAX: Final = 400
 _POSTPONED_MS_MIN: Final = 1_000
 """A rebalance that nobody has joined is tried again after the rebalance time-out, but not more often than this."""
+PENDING_GRACE_MS: Final = 500
 
 
 class Rebalance:
@@ -371,3 +372,44 @@ class Rebalance:
         deadlines = self.sessions.deadlines()
         deadlines += [d for d in (self._join_deadline_ms, self._sync_deadline_ms) if d is not None]
         self.sessions.wake_ms = min(deadlines, default=None)
+
+
+@dataclass(slots=True)
+class InitialDelay:
+    """How long the first rebalance of an empty group waits for more members (KIP-134).
+
+    It waits for `group.initial.rebalance.delay.ms`, and again as long as new members arrive, but in total no longer
+    than their rebalance time-out.
+
+    Then, unlike Kafka, it waits a moment for clients that were just given a member id (KIP-394) and are about to join
+    with it. Kafka's delay of 3 s covers them. With our delay of 0, consumers that start at the same time would
+    otherwise join one by one, with a rebalance for each.
+
+    The wait of one first rebalance; times are the clock's monotonic time in ms.
+    """
+
+    delay_ms: int  # of the current round
+    remaining_ms: int  # for further rounds
+    deadline_ms: int
+    member_added: bool = False  # in this round
+    waits_for_pending: bool = False  # the delay is over, and the moment for pending clients has begun
+
+    @classmethod
+    def begin(cls, delay_ms: int, rebalance_timeout_ms: int, now_ms: int) -> InitialDelay:
+        return cls(delay_ms, max(rebalance_timeout_ms - delay_ms, 0), now_ms + delay_ms)
+
+    def is_over(self, now_ms: int, *, any_pending: bool, round_ms: int) -> bool:
+        """To be called at the deadline, and at any time while `waits_for_pending`. False: there is a new deadline."""
+        if self.waits_for_pending:
+            return not any_pending or now_ms >= self.deadline_ms
+        if self.member_added and min(self.delay_ms, self.remaining_ms) > 0:
+            self.member_added = False
+            before, self.delay_ms = self.delay_ms, min(round_ms, self.remaining_ms)
+            self.remaining_ms = max(self.remaining_ms - before, 0)
+            self.deadline_ms = now_ms + self.delay_ms
+            return False
+        if any_pending:
+            self.waits_for_pending = True
+            self.deadline_ms = now_ms + PENDING_GRACE_MS
+            return False
+        return True

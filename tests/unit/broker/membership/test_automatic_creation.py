@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.membership.automatic_creation import COMMANDS_MAX, WAIT_SECONDS_MAX, AutomaticCreation
+from klamm.broker.membership.commands import COMMANDS_MAX, WAIT_SECONDS_MAX, AutomaticCreation
 
 
 class Controllers:

@@ -9,7 +9,7 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, Refused, grpc_service
 from klamm.broker.access.connections import OpenConnection
-from klamm.broker.rpc import callers, connections
+from klamm.broker.rpc import client_listing, clients
 from klamm.client.admin.connections import joined
 from klamm.client.operations.clients import connected_clients
 from klamm.cluster.image import MetadataImage
@@ -30,7 +30,7 @@ def listed(part: str = "", authorization: Authorization | None = None) -> ListCo
 
     kafka = [OpenConnection("10.0.0.1", port, "SSL", "Shop", "", "User:ann", port, port) for port in (900, 700, 800)]
     service = grpc_service(authorization=authorization, image=MetadataImage.empty)
-    service._listeners = connections.Listeners(peers, lambda: kafka)
+    service._listeners = client_listing.Listeners(peers, lambda: kafka)
     return asyncio.run(service.ListConnections(ListConnectionsRequest(client_id_part=part), call(5000)))
 
 
@@ -41,7 +41,7 @@ def test_it_takes_a_right_on_the_cluster() -> None:
 
 def test_a_long_list_keeps_the_most_recently_active_of_the_wanted(monkeypatch: pytest.MonkeyPatch) -> None:
     assert {each.port for each in listed().connections} == {700, 800, 900, 5000}
-    monkeypatch.setattr(connections, "LISTED_MAX", 2)
+    monkeypatch.setattr(client_listing, "LISTED_MAX", 2)
     response = listed("shop")
     assert ([each.port for each in response.connections], response.left_out) == ([700, 800], 1)
 
@@ -54,9 +54,9 @@ def test_a_client_has_one_row_for_all_brokers_although_one_does_not_answer() -> 
 
 
 def test_grpc_callers_are_listed_while_their_sockets_are_open(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(callers, "CALLERS_MAX", 2)
+    monkeypatch.setattr(clients, "CALLERS_MAX", 2)
     clock = FakeClock()
-    known = callers.Callers(clock)
+    known = clients.Callers(clock)
     for port in (1, 2, 1, 3):  # the second one must make room
         known.saw(call(port), "shop", "User:ann")
         clock.advance(10)

@@ -14,7 +14,7 @@ from harness.log_builder import end
 from harness.virtual_loop import run_virtual
 from klamm.broker.log import digest
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.rpc.digests import digest_replica
+from klamm.broker.rpc.replicas import digest_replica
 from klamm.client.operations.verify import partition as walking
 from klamm.client.operations.verify.findings import FINDINGS_MAX, Finding, PartitionResult, Verification
 from klamm.client.operations.verify.partition import PartitionWalk

@@ -5,9 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from klamm.broker.faults.time_travel.advance_files import AdvanceFiles
-from klamm.broker.faults.time_travel.advances import Advance, Advances, LogEnd
-from klamm.broker.faults.time_travel.log_rules import compacted_below, deleted_below, expired_below
+from klamm.broker.faults.time_travel.advances import (
+    Advance,
+    Advances,
+    LogEnd,
+    compacted_below,
+    deleted_below,
+    expired_below,
+)
+from klamm.broker.faults.time_travel.commands import AdvanceFiles
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.retention import SegmentAge
 from klamm.proto.identifiers import Offset

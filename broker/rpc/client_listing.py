@@ -1,4 +1,4 @@
-"""The gRPC call that lists the clients that are connected to this broker, at all its listeners."""
+"""The gRPC calls that list the clients connected to any listener of this broker, and its warnings about clients."""
 
 from __future__ import annotations
 
@@ -8,15 +8,23 @@ from heapq import nsmallest
 from typing import Final
 
 from ...cluster.security.acls import Operation, ResourceType
-from ...proto.broker_pb2 import ListConnectionsRequest, ListConnectionsResponse
+from ...proto.broker_pb2 import (
+    ListClientWarningsRequest,
+    ListClientWarningsResponse,
+    ListConnectionsRequest,
+    ListConnectionsResponse,
+)
 from ...proto.errors import ErrorCode
-from ..access.client_warnings import NAME_LENGTH_MAX
+from ..access.client import Client
+from ..access.client_warnings import NAME_LENGTH_MAX, Finding
 from ..access.connections import OpenConnection
 from .clients import ServedParts
 from .errors import Context, abort, abort_without
 
 LISTED_MAX: Final = 2_000
-"""Of one broker. This bounds the size of a response, and the time in which the broker does nothing else."""
+"""The most connections that one broker lists. This limits the response, and how long it blocks the event loop."""
+_NAMES = {"topic": ResourceType.TOPIC, "other_topic": ResourceType.TOPIC, "group": ResourceType.GROUP}
+"""The facts of a finding that a client may only see if it may describe the resource."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +35,7 @@ class Listeners:
     kafka_connections: Callable[[], Iterable[OpenConnection]]
 
 
-class ConnectionCalls:
+class ClientListingCalls:
     """A part of the service Broker."""
 
     _parts: ServedParts
@@ -52,3 +60,35 @@ class ConnectionCalls:
         except OSError as error:  # the search needs a file descriptor, too
             await abort(context, ErrorCode.UNKNOWN_SERVER_ERROR, f"the broker cannot look at its sockets: {error}")
         return [*self._listeners.kafka_connections(), *self._parts.callers.connections(peers)]
+
+    async def ListClientWarnings(self, _: ListClientWarningsRequest, context: Context) -> ListClientWarningsResponse:
+        """Needs Describe on the cluster. Leaves out warnings with a topic or group that the client may not see."""
+        client = self._parts.seen_by(context).rights
+        if not client.may(Operation.DESCRIBE, ResourceType.CLUSTER):
+            await abort_without(context, Operation.DESCRIBE)
+        response = ListClientWarningsResponse()
+        for finding in self._parts.client_warnings.current():
+            if _may_see(client, finding):
+                warning = finding.warning
+                response.warnings.add(
+                    kind=warning.kind,
+                    client_id=warning.client,
+                    library=warning.library,
+                    host=finding.host,
+                    message=warning.message,
+                    remedy=warning.remedy,
+                    topic=warning.topic,
+                    group_id=warning.group,
+                    count=finding.count,
+                    first_time_ms=finding.first_ms,
+                    last_time_ms=finding.last_ms,
+                )
+        return response
+
+
+def _may_see(client: Client, finding: Finding) -> bool:
+    return all(
+        client.may(Operation.DESCRIBE, resource_type, finding.facts[fact], audited=False)
+        for fact, resource_type in _NAMES.items()
+        if fact in finding.facts
+    )
