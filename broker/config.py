@@ -150,7 +150,7 @@ class BrokerConfig:
         7_000,
         parse_int(minimum=0, maximum=3_600_000),
         "If the broker's work is held up, for example by a busy disk, it still tells the controllers for this long "
-        "that it is alive. After that, `broker.session.timeout.ms` runs. Meanwhile, writes with `acks=all` wait on "
+        "that it is alive. After that, `broker.session.timeout.ms` runs. Until then, writes with `acks=all` wait on "
         "every partition that has this broker in its ISR. 0 turns this off.",
     )
     replica_lag_time_max_ms: int = setting(
@@ -408,7 +408,7 @@ BROKER_DEFINITION: Final = ConfigDefinition(
 def _connections(
     values: ConfigValues, properties: Mapping[str, str], remarks: list[str], errors: ConfigErrors
 ) -> tuple[NodeNetwork, dict[str, ListenerConfig]]:
-    """Returns the way to the other nodes, and the listeners by name. They are whole only if `errors` has none."""
+    """Returns the way to the other nodes, and the listeners by name. They are complete only if `errors` has none."""
     given = view(BrokerConfig, values)
     advertised = given.advertised_listeners or {}
     controllers = errors.result(lambda: given.controllers) or ()

@@ -4,7 +4,7 @@ They are read like further lines of its file, so they get the same checks. The p
 steps: all prepare, which may fail and changes nothing, and then all commit. Defaults for topics and throttles do not
 pass through here: partitions take them from the metadata.
 
-A stored setting can be of no use to this broker, for example if the file of a key store is gone. Then the broker goes
+A stored setting may be unusable on this broker, for example if the file of a key store is gone. Then the broker goes
 on without it, and reports a fault.
 """
 

@@ -1,4 +1,4 @@
-"""Reads `max.connections.per.ip.overrides`: how many connections some hosts may have."""
+"""Reads `max.connections.per.ip.overrides`: the connection limits for individual hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the log and the status say about listeners that work, but protect less than people may believe."""
+"""Warnings for the log and the status about listeners that work, but are less secure than an operator may expect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The listeners of a broker: their names, their addresses, and how clients prove there who they are.
+"""The listeners of a broker: their names, their addresses, and how clients authenticate at each.
 
 GRPC is for Klamm's clients, and NODES for other brokers (`transport/node_network.py`). All others are for Kafka
 clients, and their names are free. How a listener is protected is in `listener.security.protocol.map` (KIP-103).
@@ -216,7 +216,9 @@ def check_grpc_listener(grpc: ListenerConfig, network: NodeNetwork) -> None:
 
 
 def _check_grpc_tls(tls: TlsConfig) -> None:
-    """gRPC for Python has no way to choose versions and ciphers. People who do believe that others are not accepted."""
+    """gRPC for Python has no way to choose versions and ciphers. An operator who sets them would expect others to be
+    refused.
+    """
     versions = "TLSv1.2,TLSv1.3"
     for key, is_given, wanted in (
         (key_of(TlsConfig, "versions"), tls.versions != TlsConfig(tls.files).versions, versions),
@@ -346,7 +348,9 @@ def _has_sasl(protocol: str) -> bool:
 
 
 def _unused(properties: Mapping[str, str], protocols: Mapping[str, str]) -> Iterator[str]:
-    """Remarks on keys and mechanisms that no listener uses: people who set them believe that they are protected."""
+    """Remarks on keys and mechanisms that no listener uses: an operator who sets them expects them to protect
+    something.
+    """
     of_nodes = [properties.get(prefix_of(role) + PROTOCOL.name, "") for role in NodeRole]
     for keys, uses, wanted in (
         ((KEYSTORE_LOCATION, KEYSTORE_KEY), _has_tls, "SSL or SASL_SSL"),

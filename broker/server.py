@@ -412,7 +412,7 @@ class BrokerServer:
                 )
         components.replica_manager.partitions.set_aside_strays(components.metadata.image)
         # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
-        while components.replica_manager.partitions.absent.are_being_given_up(components.metadata.image):
+        while components.replica_manager.partitions.absent.are_being_reported_lost(components.metadata.image):
             await components.metadata.wait_for(components.metadata.image.end_offset + 1, _LOOK_AGAIN_MS)
         await self._publish_file_settings()
 

@@ -49,7 +49,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     LOG_DIR_FAILED: _ProblemKind.ValueType  # 10
     """one of several log directories of a broker has failed, or is full"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
-    """a replica must copy its log anew, mostly because it has missed tombstones or markers"""
+    """a replica must copy its log again, mostly because it has missed tombstones or markers"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
     """a replica's log ends below what it knows to be committed, and waits for a leader"""
     RECORDS_LOST: _ProblemKind.ValueType  # 25
@@ -116,7 +116,7 @@ LOG_FAILED: ProblemKind.ValueType  # 9
 LOG_DIR_FAILED: ProblemKind.ValueType  # 10
 """one of several log directories of a broker has failed, or is full"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
-"""a replica must copy its log anew, mostly because it has missed tombstones or markers"""
+"""a replica must copy its log again, mostly because it has missed tombstones or markers"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24
 """a replica's log ends below what it knows to be committed, and waits for a leader"""
 RECORDS_LOST: ProblemKind.ValueType  # 25

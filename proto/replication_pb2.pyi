@@ -43,7 +43,7 @@ class ReplicaPosition(_message.Message):
     THROTTLED_FIELD_NUMBER: _builtins.int
     WANTS_LOG_START_FIELD_NUMBER: _builtins.int
     CLEAN_BELOW_FIELD_NUMBER: _builtins.int
-    COPIES_ANEW_FIELD_NUMBER: _builtins.int
+    IS_RECOPYING_FIELD_NUMBER: _builtins.int
     HAS_LOST_START_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
@@ -70,7 +70,7 @@ class ReplicaPosition(_message.Message):
     """with `remove`: its disk is full, and it is to be sent the log start alone, once"""
     clean_below: _builtins.int
     """its log has nothing that a tombstone or an abort marker below this removes (rule 41)"""
-    copies_anew: _builtins.bool
+    is_recopying: _builtins.bool
     """it wants no records, and does not count as in sync: its log must be emptied first"""
     has_lost_start: _builtins.bool
     """nothing explains log_start_offset; it is to be answered if the leader's is lower"""
@@ -91,12 +91,12 @@ class ReplicaPosition(_message.Message):
         throttled: _builtins.bool = ...,
         wants_log_start: _builtins.bool = ...,
         clean_below: _builtins.int = ...,
-        copies_anew: _builtins.bool = ...,
+        is_recopying: _builtins.bool = ...,
         has_lost_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "copies_anew", b"copies_anew", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "has_lost_start", b"has_lost_start", "high_watermark", b"high_watermark", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "has_lost_start", b"has_lost_start", "high_watermark", b"high_watermark", "is_recopying", b"is_recopying", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -178,7 +178,7 @@ class ReplicaPartitionData(_message.Message):
     CLEAN_BELOW_FIELD_NUMBER: _builtins.int
     REMOVABLE_BELOW_FIELD_NUMBER: _builtins.int
     REMOVED_BELOW_FIELD_NUMBER: _builtins.int
-    ANSWERS_COPY_ANEW_FIELD_NUMBER: _builtins.int
+    ANSWERS_RECOPY_FIELD_NUMBER: _builtins.int
     MUST_WAIT_FIELD_NUMBER: _builtins.int
     HAS_DAMAGE_FIELD_NUMBER: _builtins.int
     PREVIOUS_CRC_FIELD_NUMBER: _builtins.int
@@ -216,8 +216,8 @@ class ReplicaPartitionData(_message.Message):
     """the lowest clean_below of all replicas"""
     removed_below: _builtins.int
     """the leader may lack tombstones and markers below this"""
-    answers_copy_anew: _builtins.bool
-    """the position had copies_anew; only then the next three are set"""
+    answers_recopy: _builtins.bool
+    """the position had is_recopying; only then the next three are set"""
     must_wait: _builtins.bool
     """it is in the ISR or proposed for it, or the leader is still reading its own log"""
     has_damage: _builtins.bool
@@ -251,14 +251,14 @@ class ReplicaPartitionData(_message.Message):
         clean_below: _builtins.int = ...,
         removable_below: _builtins.int = ...,
         removed_below: _builtins.int = ...,
-        answers_copy_anew: _builtins.bool = ...,
+        answers_recopy: _builtins.bool = ...,
         must_wait: _builtins.bool = ...,
         has_damage: _builtins.bool = ...,
         previous_crc: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "_previous_crc", b"_previous_crc", "diverging_epoch", b"diverging_epoch", "explained_to", b"explained_to", "previous_crc", b"previous_crc"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "_previous_crc", b"_previous_crc", "answers_copy_anew", b"answers_copy_anew", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__explained_to: _TypeAlias = _typing.Literal["explained_to"]  # noqa: Y015
     _WhichOneofArgType__explained_to: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to"]  # noqa: Y015
@@ -366,7 +366,7 @@ class FetchRangeRequest(_message.Message):
     partition: _builtins.int
     offset: _builtins.int
     end_offset: _builtins.int
-    """the first offset that is not wanted; with none wanted, it only asks for `is_whole`"""
+    """the first offset that is not wanted; with none wanted, it only asks for `is_intact`"""
     epoch: _builtins.int
     """the leader epoch at end_offset in the asker's log; -1: not known"""
     def __init__(
@@ -395,7 +395,7 @@ class FetchRangeResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
     EPOCH_END_OFFSET_FIELD_NUMBER: _builtins.int
-    IS_WHOLE_FIELD_NUMBER: _builtins.int
+    IS_INTACT_FIELD_NUMBER: _builtins.int
     OFFSET_GAPS_FIELD_NUMBER: _builtins.int
     CLEANED_BY_FIELD_NUMBER: _builtins.int
     CLEANED_BY_EPOCH_FIELD_NUMBER: _builtins.int
@@ -408,7 +408,7 @@ class FetchRangeResponse(_message.Message):
     """without records: the next offset that this replica may have; -1: none"""
     epoch_end_offset: _builtins.int
     """where `epoch` ends in this log; -1: it has no such epoch"""
-    is_whole: _builtins.bool
+    is_intact: _builtins.bool
     """this replica knows of no damage in its log"""
     offset_gaps: _builtins.bool
     """this and the next two as in ReplicaPartitionData"""
@@ -425,7 +425,7 @@ class FetchRangeResponse(_message.Message):
         records: _builtins.bytes = ...,
         next_offset: _builtins.int = ...,
         epoch_end_offset: _builtins.int = ...,
-        is_whole: _builtins.bool = ...,
+        is_intact: _builtins.bool = ...,
         offset_gaps: _builtins.bool = ...,
         cleaned_by: _builtins.int = ...,
         cleaned_by_epoch: _builtins.int = ...,
@@ -434,7 +434,7 @@ class FetchRangeResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_whole", b"is_whole", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records", "removed_below", b"removed_below"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_intact", b"is_intact", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records", "removed_below", b"removed_below"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,5 +1,5 @@
-"""What one client may do with the parts of a broker.
+"""Wraps the components of a broker with the authorization checks for one client.
 
-Each class here has the methods of the part that it stands for, and asks the authorizer before it passes a call on. Both
+Each class here has the methods of the component that it wraps, and asks the authorizer before it passes a call on. Both
 listeners use them, so a client has the same rights over Kafka's protocol and over gRPC.
 """

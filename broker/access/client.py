@@ -1,4 +1,4 @@
-"""A client and its rights, which everything in this package asks for."""
+"""A client and its rights. Every class in this package checks its calls against them."""
 
 from __future__ import annotations
 

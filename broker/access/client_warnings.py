@@ -1,4 +1,4 @@
-"""The warnings about clients that this broker has given: for its log, its metrics and `klamm doctor`.
+"""Keeps this broker's warnings about clients, for its log, its metrics and `klamm doctor`.
 
 Clients choose their ids, so everything here is bounded: the length of names, the number of clients, and the log.
 Warnings live in memory, and end with the process.

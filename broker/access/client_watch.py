@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..replication.partition_request import ProduceOutcome
 
 PRODUCERS_PER_MINUTE_MAX: Final = 100
-"""Of one client id on one host."""
+"""The limit for one client id on one host."""
 SINGLE_COMMITS_MAX: Final = 100
 _SINGLE_COMMITS_MS: Final = 10_000
 """A consumer that commits each record less often than this allows does no harm."""

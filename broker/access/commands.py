@@ -1,4 +1,4 @@
-"""Commands to the controllers, as far as one client may give them.
+"""Checks a client's rights before its commands go to the controllers.
 
 A command about several topics is carried out for those that the client may change; the others get an error. Any other
 command is refused as a whole.

@@ -1,7 +1,7 @@
-"""Consumer groups, as far as one client may use them.
+"""Checks a client's rights on consumer groups.
 
 Membership needs READ on the group. It is checked again after a wait, because the client may have lost it. Offsets need
-rights on their topics as well: a group can name any topic, and its offsets tell how much is in there.
+rights on their topics as well: a group can name any topic, and its offsets tell how many records the topic has.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class ClientGroups:
         return _with_refused(offsets, allowed, result)
 
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
-        """Of all committed offsets, those of topics that the client may not see are left out."""
+        """A request for all committed offsets leaves out the topics that the client may not see."""
         error = self._client.group_error(Operation.DESCRIBE, request.group_id)
         if error:
             return OffsetFetchResult(error)
@@ -182,7 +182,7 @@ class ClientGroups:
     async def list_groups(
         self, states: Collection[str], types: Collection[str], served: set[int] | None = None
     ) -> tuple[ErrorCode, list[ListedGroup]]:
-        """Who may describe the cluster sees all groups; others see those that they may describe."""
+        """A client with Describe on the cluster sees all groups. Others see those that they may describe."""
         error, groups = await self._groups.list_groups(states, types, served)
         client = self._client
         if client.is_free or client.may(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):

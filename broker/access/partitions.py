@@ -1,4 +1,4 @@
-"""The partitions on this broker, as far as one client may use them. Both listeners produce and fetch through here.
+"""Checks a client's rights on the partitions of this broker. Both listeners produce and fetch through here.
 
 Rights are checked at each append and each read, so also when a fetch reads again after a wait (rule 29). Producing and
 fetching must stay fast, so the topics that were allowed are remembered here, until the rules of access change.

@@ -1,4 +1,4 @@
-"""The problems of a cluster as one client may see them. Pure."""
+"""Filters the problems of a cluster by what one client may see. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The offsets of share groups, as far as one client may see and change them. The rights are Kafka's (KIP-932)."""
+"""Checks a client's rights to see and change the offsets of share groups. The rights are Kafka's (KIP-932)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class ClientShareOffsets:
     async def describe(
         self, group_id: str, partitions: Sequence[tuple[str, int]] | None, *, with_progress: bool = True
     ) -> DescribedOffsets:
-        """Of all partitions, those of topics that the client may not see are left out."""
+        """A request for all partitions leaves out the topics that the client may not see."""
         client = self._client
         if error := client.group_error(Operation.DESCRIBE, group_id):
             return DescribedOffsets(error, error.message)

@@ -1,4 +1,4 @@
-"""The share partitions on this broker, as far as one client may use them: it needs Read on the group and on each topic.
+"""Checks a client's rights on the share partitions of this broker. It needs Read on the group and on each topic.
 
 Rights are checked at each request, and again when a fetch has waited (rule 29).
 """

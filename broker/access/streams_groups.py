@@ -1,4 +1,4 @@
-"""Streams groups (KIP-1071), as far as one client may use them.
+"""Checks a client's rights on streams groups (KIP-1071).
 
 A member needs READ on the group and DESCRIBE on all topics of the topology. The broker creates missing internal topics
 in the name of the member whose heartbeat finds them missing, so with its rights and within its quota.

@@ -40,7 +40,7 @@ class ClientThrottle:
         return self._quotas.pause_for_fetched(*self._who, size_bytes)
 
     async def before_produce(self, connection: Hashable, size_bytes: int) -> None:
-        """Waits until the client may send a produce request, and counts it. One that is given up does not count."""
+        """Waits until the client may send a produce request, and counts it. A cancelled request does not count."""
         await self._quotas.admit_produce(*self._who, connection, size_bytes)
 
     async def before_fetch(self, connection: Hashable, max_bytes: int) -> int:

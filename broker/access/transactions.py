@@ -1,4 +1,4 @@
-"""Transactions, as far as one client may use them.
+"""Checks a client's rights on transactions.
 
 Producers need WRITE on the transactional id, and rights on the topics and groups that it is used with.
 """

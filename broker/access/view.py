@@ -1,4 +1,4 @@
-"""The parts of a broker as one client may use them. Both listeners make one of these for each client."""
+"""One client's view of the broker's components, limited by its rights. Both listeners create one for each client."""
 
 from __future__ import annotations
 

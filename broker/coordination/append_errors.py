@@ -1,4 +1,4 @@
-"""What a client is told when the write of its coordinator's records has failed. Pure."""
+"""Chooses the error for a client when its coordinator could not write a record. Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The connection over which a client has sent a request: it tells one that comes late from current ones. Pure.
+"""Recognizes a delayed request by the connection on which it arrives. Pure.
 
-If a request is held up on its way, its client gives up the connection, sends the request again, and goes on. When the
+If a request is delayed in the network, its client closes the connection, sends the request again, and goes on. When the
 first one arrives after all, it may undo what has happened since.
 
 Clients send many kinds of requests one at a time, and wait for the answer. So when such a request is served, no earlier
@@ -8,7 +8,7 @@ one of the kind can be under way on its connection, nor on one that was opened l
 request must have no effect, and its client is told to send it again. Nobody repeats a late request, because nobody
 reads the answer. No request is refused for good, whatever connections a client uses.
 
-The SDK gives up a call without giving up its connection. So it numbers its attempts instead.
+The SDK abandons a call without closing its connection, so it numbers its attempts instead.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class ClientConnection(NamedTuple):
 
 
 class Attempt(NamedTuple):
-    """Of the SDK: which of its requests this is."""
+    """Identifies one attempt of the SDK to send a request."""
 
     sender_id: int
     number: int  # grows with each request of the sender

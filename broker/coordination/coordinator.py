@@ -1,8 +1,8 @@
 """One coordinator of one broker: a shard for each partition of the state topic that the broker leads.
 
 It follows the metadata: it opens and loads a shard when the broker becomes the leader of a partition, and closes it
-when that leadership ends. It finds the broker, or the shard, that a key belongs to. It knows nothing of what is
-coordinated: that is in the class derived from this one, and in its shards (`shard.py`).
+when that leadership ends. It finds the broker, or the shard, that a key belongs to. The rules for groups or
+transactions are in its subclasses, and in their shards (`shard.py`).
 
 To write a new coordinator, derive from `Coordinator` and `Shard`, and give it a `StateTopic`, a `Replay` that builds a
 shard from its records, and a `StateMachine` for each key.

@@ -1,4 +1,4 @@
-"""How a state machine tells its coordinator what to do, and is told what became of it. Pure.
+"""The effects that a state machine returns to its coordinator, and the callbacks that report their results. Pure.
 
 A state machine decides; the shard that it belongs to (`shard.py`) acts. Each call returns effects, which are carried
 out in order:
@@ -16,8 +16,8 @@ After an Append the shard calls back, in exactly one of these ways:
                                 without `appended`, nothing was written. After `appended`, nobody knows whether the
                                 batch stays: the waiting clients are told to try again, the state remains as in the log
 
-A state machine whose successor has taken over is still told what became of its appends, so that it can answer those who
-wait for them. It appends nothing more.
+A state machine whose successor has taken over is still told what became of its appends, so that it can answer the
+requests that wait for them. It appends nothing more.
 
 When the leadership of the partition is lost, the shard answers NOT_COORDINATOR to every waiting request and drops its
 state machines. The next coordinator builds them from the records.

@@ -1,7 +1,7 @@
 """Loads a shard: reads its partition, waits until what was read is safe, and has the shard take it over.
 
-All that is in the log at the beginning of a leadership counts, but nobody is shown any of it before every replica in
-sync has it: what was shown once must not vanish with the next failover (rule 21).
+Every record that is in the log when the leadership begins is applied. But clients see none of them until all in-sync
+replicas have them, because a record that was shown must survive the next failover (rule 21).
 """
 
 from __future__ import annotations

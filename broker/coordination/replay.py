@@ -1,4 +1,4 @@
-"""What a coordinator reads in its log when it loads, and the interface of what builds its state from that. Pure."""
+"""The records that a coordinator reads when it loads, and the interface that rebuilds its state from them. Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The log of a coordinator upon this broker's own replicas.
+"""Implements a coordinator's log on this broker's own replicas.
 
-Every append is made under the coordinator's leader epoch, so it succeeds only while this very leadership lasts (rule
+Every append is made under the coordinator's leader epoch, so it succeeds only while that leadership lasts (rule
 21).
 """
 

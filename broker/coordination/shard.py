@@ -5,9 +5,9 @@
     LOADING     CLOSED      the leadership is over
     ACTIVE      CLOSED      the leadership is over: every waiting request gets NOT_COORDINATOR, at once
 
-While LOADING, `check` answers COORDINATOR_LOAD_IN_PROGRESS. The state machines of the shard decide (`effects.py`), this
-acts: effects are carried out in order, nothing is changed across an await, and after an await the state is checked
-again. What the keys and their state machines are is the user's matter: a coordinator derives its shard from this one.
+While LOADING, `check` answers COORDINATOR_LOAD_IN_PROGRESS. The state machines of the shard decide (`effects.py`), and
+the shard acts. Effects are carried out in order, nothing is changed across an await, and after an await the state is
+checked again. Each coordinator subclasses the shard to define its keys and their state machines.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""One partition of a state topic as its coordinator reads and writes it, in one leader epoch: the contract.
+"""The interface through which a coordinator reads and writes one partition of a state topic in one leader epoch.
 
-`replica_log.py` keeps it upon the replicas of a broker.
+`replica_log.py` implements it on the replicas of a broker.
 """
 
 from __future__ import annotations

@@ -96,5 +96,5 @@ class StateTopic:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
 
     async def close(self) -> None:
-        """Gives up creating it."""
+        """Stops trying to create the topic."""
         await end_tasks(self._creating)

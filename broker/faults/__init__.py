@@ -1,1 +1,3 @@
-"""Faults, recorded requests and movable time. Only a broker that was started with `--testing` imports this folder."""
+"""Fault injection, request recording and time travel. Only a broker that was started with `--testing` imports this
+folder.
+"""

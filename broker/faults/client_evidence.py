@@ -1,5 +1,6 @@
-"""What the kit needs to warn about clients, beyond the requests and responses: facts about the partitions, the findings
-of this broker's own rules, and which connections have ended."""
+"""Collects what the test kit needs for its client warnings, besides requests and responses: facts about the partitions,
+the findings of this broker's own rules, and which connections have ended.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +58,7 @@ class ClientEvidence:
         return [finding for seen, finding in self._findings.values() if seen >= arguments["since"]]
 
     async def _closed(self, arguments: dict[str, Any]) -> list[int]:
-        """Of the `connections`, those that this process has served and that have ended. Each is given as its number,
+        """Returns those `connections` that this process has served and that have ended. Each is given as its number,
         the id of one of its requests, and whether it is of gRPC."""
         own = [(number, is_grpc) for number, request, is_grpc in arguments["connections"] if self._agent.owns(request)]
         ports = connected_tcp_ports() if any(is_grpc for _, is_grpc in own) else set()

@@ -1,4 +1,4 @@
-"""Requests at the gRPC listener as calls that faults can hit."""
+"""Wraps the requests of the gRPC listener, so that faults can be injected into them."""
 
 from __future__ import annotations
 

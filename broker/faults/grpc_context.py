@@ -1,4 +1,4 @@
-"""What a method of the gRPC service gets in place of gRPC's context, because its work may outlast the call."""
+"""A replacement for gRPC's context, for service methods whose work may outlast the call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Produce and Fetch as calls that faults can hit. Like their handlers they do without kio, for speed."""
+"""Wraps Produce and Fetch requests for fault injection. Like their handlers, it avoids kio for speed."""
 
 from __future__ import annotations
 

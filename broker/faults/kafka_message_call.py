@@ -1,4 +1,4 @@
-"""A request of any API but Produce and Fetch, as a call that faults can hit. Its response is the encoded body."""
+"""Wraps a request of any API except Produce and Fetch for fault injection. Its response is the encoded body."""
 
 from __future__ import annotations
 

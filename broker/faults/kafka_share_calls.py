@@ -1,4 +1,4 @@
-"""ShareFetch and ShareAcknowledge as calls that faults can hit.
+"""Wraps ShareFetch and ShareAcknowledge requests for fault injection.
 
 A request lists only the changes to its share session, and the session's epoch must advance even if partitions fail. So
 a request of which a fault refuses some partitions is still handled, without their acknowledgements.
@@ -24,7 +24,7 @@ _OUTCOMES: Final = dict(enumerate(("gap", "accept", "release", "reject", "renew"
 _OPENS, _CLOSES = 0, -1
 
 Sessions = dict[tuple[str, str], set[tuple[Any, int]]]
-"""Of one connection, by group and member: the topic ids and numbers of the partitions."""
+"""The topic ids and partition numbers in the share sessions of one connection, by group and member."""
 
 
 class ShareCall(MessageCall):

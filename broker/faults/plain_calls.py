@@ -1,4 +1,4 @@
-"""What the gRPC service Records does, as calls that faults can hit, with the names of Kafka's requests.
+"""Wraps the calls of the gRPC service Records for fault injection, under the names of Kafka's requests.
 
 Publish is "Produce", and Read is "Fetch". In a stream of TakeJobs, the subscription is a "ShareGroupHeartbeat", each
 message with jobs a "ShareFetch", and each message with acknowledgements a "ShareAcknowledge".

@@ -1,4 +1,4 @@
-"""What both listeners record of batches and errors."""
+"""Records the batches and errors of a request for the test kit. Both listeners use it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ..replication.partition_request import ProduceOutcome
 
 _MAGIC_POSITION: Final = 16
 HASHED_RECORDS_MAX: Final = 64
-"""Of each batch. More would slow down tests that write much, and fill the memory of the test's process."""
+"""The limit for each batch. More would slow down tests that write much, and fill the memory of the test's process."""
 _HASHED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 

@@ -16,7 +16,7 @@ from .job_source import Session
 from .outbox import Outbox
 
 HELD_MAX: Final = 100_000
-"""Beyond this the oldest job is forgotten. Only a client that never acknowledges has so many."""
+"""Beyond this the oldest job is forgotten. Only a client that never acknowledges has this many."""
 REASON_LENGTH_MAX: Final = 1_000
 _ACKNOWLEDGE_MS: Final = 30_000
 _OUTCOMES: Final = frozenset(records_pb2.Outcome.values()) - {records_pb2.OUTCOME_UNSPECIFIED}

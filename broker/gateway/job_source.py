@@ -1,8 +1,8 @@
 """Takes jobs from one leader for one stream.
 
-A client asks for a number of jobs, but nobody knows which leader has them. So leaders that had enough last time are
-asked one after another, without a wait. At each other leader one request waits. If that brings jobs which are not
-wanted any more, they are returned at once, and their delivery does not count. That leader then takes turns, too.
+A client asks for a number of jobs, but the broker does not know which leader has them. So leaders that had enough last
+time are asked one after another, without a wait. At each other leader one request waits. If that brings jobs which are
+not wanted any more, they are returned at once, and their delivery does not count. That leader then takes turns, too.
 """
 
 from __future__ import annotations

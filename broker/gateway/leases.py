@@ -1,4 +1,4 @@
-"""Jobs at the leader of their partitions: a member's share session, with plain records in place of batches."""
+"""Serves a member's share session at the partition leader, and delivers plain records instead of batches."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stream of jobs as a member of its share group: sends its heartbeats, and handles them at the coordinator."""
+"""Keeps a job stream in its share group: sends its heartbeats, and handles them at the coordinator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What waits to be sent on one stream of jobs, and how many more jobs its client has asked for."""
+"""Queues the responses of one job stream, and counts how many more jobs its client has asked for."""
 
 from __future__ import annotations
 

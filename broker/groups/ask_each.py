@@ -1,4 +1,4 @@
-"""Answers a request that names many groups or transactions, without holding up other requests."""
+"""Answers a request that names many groups or transactions, without blocking other requests."""
 
 from __future__ import annotations
 

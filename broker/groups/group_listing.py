@@ -1,4 +1,4 @@
-"""Lists and descriptions of groups. They show only what every replica in sync has, so no failover takes it back."""
+"""Lists and descriptions of groups. They show only committed state, which survives a failover."""
 
 from __future__ import annotations
 

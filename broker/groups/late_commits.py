@@ -1,4 +1,4 @@
-"""Keeps a TxnOffsetCommit that comes late from replacing newer offsets. Pure.
+"""Keeps a delayed TxnOffsetCommit from replacing newer offsets. Pure.
 
 Its older offsets would be the last in the log, and would count. The group would process records twice. With protocol 1
 this can happen in the producer's next transaction, because that has the same epoch; with protocol 2, if a program
@@ -17,11 +17,11 @@ from ...proto.identifiers import ProducerId
 from ..coordination.client_connection import Attempt, ClientConnection, LastConnection
 
 PRODUCERS_MAX: Final = 10_000
-"""Of one partition of __consumer_offsets. So many others do not commit while a request is on its way."""
+"""The limit for one partition of __consumer_offsets. Fewer producers than this commit while a request is delayed."""
 
 
 class LateCommits:
-    """Of all producers, in one leadership."""
+    """Tracks the commits of all producers during one leadership."""
 
     def __init__(self, since_ms: int) -> None:
         """`since_ms` is when this broker became the coordinator. Times are monotonic."""

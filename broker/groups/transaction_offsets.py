@@ -2,7 +2,7 @@
 
 The records of such a commit are written as all others, but in the producer's name. They count once the transaction's
 marker is in the same partition (`committed_offsets.py`). Before its first record here, the producer's coordinator must
-know that this partition belongs to the transaction: else no marker would ever come, and the offset would wait for ever.
+know that this partition belongs to the transaction: else no marker would ever come, and the offset would wait forever.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .shard import GroupShard
 logger = logging.getLogger(__name__)
 
 _SEQUENCE: Final = 0
-"""Of each batch, as in Kafka: a coordinator does not number the batches that it writes for a producer."""
+"""The sequence of every batch. As in Kafka, a coordinator does not number the batches that it writes for a producer."""
 
 
 class TransactionOffsets:

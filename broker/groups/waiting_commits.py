@@ -1,4 +1,4 @@
-"""Commits that were made in transactions and wait for their ends. Pure.
+"""Holds transactional offset commits until their transactions end. Pure.
 
 A commit counts from its own place in the log, not from the place of the marker that commits its transaction. Otherwise
 a transaction that ends late would take its consumers back behind newer offsets. So a commit that counts drops all

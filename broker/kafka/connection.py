@@ -75,10 +75,10 @@ class Connection(asyncio.BufferedProtocol):
         "_unread_bytes",
         "_unsent_bytes",
         "active_at",
+        "complete_bytes",
         "connection_id",
         "peer",
         "unfinished_bytes",
-        "whole_bytes",
     )
 
     def __init__(self, listener: ListenerContext, frames: FrameReader, connection_id: int) -> None:
@@ -103,7 +103,7 @@ class Connection(asyncio.BufferedProtocol):
         self.peer = ""
         # Memory held by the request that is still arriving, and by complete ones, as last reported to `limits`.
         self.unfinished_bytes = 0
-        self.whole_bytes = 0
+        self.complete_bytes = 0
         self.active_at = self._now()
 
     @property
@@ -210,7 +210,7 @@ class Connection(asyncio.BufferedProtocol):
         if login is None or not login.is_unauthenticated or self._resting:
             self._receive(nbytes)
         elif not login.served_at_once(self._receive, nbytes):
-            self._resting = True  # so that whole requests are only queued
+            self._resting = True  # so that complete requests are only queued
             self._receive(nbytes)
             self._resting = False
             if self._queue:
@@ -254,16 +254,16 @@ class Connection(asyncio.BufferedProtocol):
         self._outbox.flush()
         if self._outbox.is_paused:  # the flush may have added to the unread bytes
             self._note_unread()
-        whole, unfinished = self._requests_bytes, self._frames.held_bytes
-        if whole != self.whole_bytes or unfinished != self.unfinished_bytes:
-            self._report_held(whole, unfinished)
+        complete, unfinished = self._requests_bytes, self._frames.held_bytes
+        if complete != self.complete_bytes or unfinished != self.unfinished_bytes:
+            self._report_held(complete, unfinished)
         self.control_reading()
 
-    def _report_held(self, whole: int, unfinished: int) -> None:
+    def _report_held(self, complete: int, unfinished: int) -> None:
         if self._login is not None and self._login.is_unauthenticated and not self._closing:
-            self._login.held(whole + unfinished)
+            self._login.held(complete + unfinished)
         else:
-            self._limits.held(self, whole, unfinished)
+            self._limits.held(self, complete, unfinished)
 
     def pause_writing(self) -> None:
         self._outbox.is_paused = True

@@ -24,7 +24,7 @@ _NO_RATE_LIMIT: Final = 2**31 - 1
 _SWEEP_SECONDS_MAX: Final = 10.0
 _RESUME_FRACTION: Final = 0.75
 """The broker reads from all connections again once requests hold less than this fraction of the limit."""
-_WHOLE_REQUESTS_MAX: Final = 2
+_COMPLETE_REQUESTS_MAX: Final = 2
 """While complete requests hold more than this many times `queued.max.request.bytes`, no connection is favoured."""
 _FAVOURED_SECONDS_MAX: Final = 10.0
 """The favoured connection must complete its request within this time, because others wait for it."""
@@ -36,7 +36,7 @@ class LimitedConnection(Protocol):
     connection_id: int
     active_at: float  # when the client last sent or read something, by the event loop's clock
     unfinished_bytes: int  # memory of a request that is still arriving, as last reported to `held`
-    whole_bytes: int  # memory of complete requests, as last reported to `held`
+    complete_bytes: int  # memory of complete requests, as last reported to `held`
 
     @property
     def listener_name(self) -> str: ...
@@ -75,7 +75,7 @@ class ConnectionLimits:
         self._all_closed = asyncio.Event()
         self._unsent_responses = UnsentResponses()
         self._held_bytes = 0
-        self._whole_bytes = 0  # the part held by complete requests
+        self._complete_bytes = 0  # the part held by complete requests
         self._unfinished: dict[LimitedConnection, None] = {}  # with an incomplete request, the oldest first
         self._favoured: LimitedConnection | None = None  # the one that may finish its request while `full`
         self._favoured_at = 0.0
@@ -177,11 +177,11 @@ class ConnectionLimits:
 
     # --- memory of requests ----------------------------------------------------------------------------------
 
-    def held(self, connection: LimitedConnection, whole_bytes: int, unfinished_bytes: int) -> None:
+    def held(self, connection: LimitedConnection, complete_bytes: int, unfinished_bytes: int) -> None:
         """Records how much a connection now holds in complete requests, and in the one that is still arriving."""
-        self._whole_bytes += whole_bytes - connection.whole_bytes
-        self._held_bytes += whole_bytes - connection.whole_bytes + unfinished_bytes - connection.unfinished_bytes
-        connection.whole_bytes, connection.unfinished_bytes = whole_bytes, unfinished_bytes
+        self._complete_bytes += complete_bytes - connection.complete_bytes
+        self._held_bytes += complete_bytes - connection.complete_bytes + unfinished_bytes - connection.unfinished_bytes
+        connection.complete_bytes, connection.unfinished_bytes = complete_bytes, unfinished_bytes
         if unfinished_bytes:
             self._unfinished[connection] = None
         else:
@@ -204,12 +204,12 @@ class ConnectionLimits:
 
     def may_read(self, connection: LimitedConnection) -> bool:
         """Whether to read from this connection while `full`. One that holds no memory may send a small request."""
-        return connection is self._favoured or not (connection.whole_bytes or connection.unfinished_bytes)
+        return connection is self._favoured or not (connection.complete_bytes or connection.unfinished_bytes)
 
     def _favour_one(self) -> None:
         """Lets one connection finish its request: unfinished requests could otherwise hold all memory forever."""
         self._favoured = None
-        if self._whole_bytes <= _WHOLE_REQUESTS_MAX * self._config.queued_request_bytes_max:
+        if self._complete_bytes <= _COMPLETE_REQUESTS_MAX * self._config.queued_request_bytes_max:
             self._favoured = next(iter(self._unfinished), None)
         if self._favoured is not None:
             self._favoured_at = self.now()

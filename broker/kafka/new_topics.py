@@ -1,4 +1,4 @@
-"""Whether the Metadata request that has created a topic may describe it at once.
+"""Decides whether the Metadata request that has created a topic may describe it at once.
 
 Apache Kafka answers that request with UNKNOWN_TOPIC_OR_PARTITION, and clients ask again 100 ms later. Klamm saves them
 this wait, except in two cases:

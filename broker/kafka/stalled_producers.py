@@ -39,7 +39,7 @@ class Timer(Protocol):
 
 
 class _Silence(NamedTuple):
-    """Of a producer after its AddOffsetsToTxn."""
+    """The state of a producer after its AddOffsetsToTxn."""
 
     connection_id: int
     transactional_id: str

@@ -1,4 +1,4 @@
-"""Accepts connections and shakes hands by TLS. Until this is done, a client counts as unauthenticated.
+"""Accepts connections and performs their TLS handshakes. Until that is done, a client counts as unauthenticated.
 
 The event loop's own servers would do it, too, but nobody could count the handshakes under way, which cost a broker more
 than anything else that unauthenticated clients can ask for.

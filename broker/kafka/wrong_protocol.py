@@ -1,7 +1,7 @@
 """Recognizes clients that speak another protocol than Kafka's, and tells them so in their own.
 
 Their first four bytes would be the length of a request, and are beyond every limit. Without an answer, a client only
-sees that the connection is closed, and most try again and again without a word about the reason.
+sees that the connection is closed, and most try again and again without reporting why.
 """
 
 from __future__ import annotations

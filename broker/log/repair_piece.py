@@ -26,7 +26,7 @@ class PeerLog(NamedTuple):
     cleaned_by: int = 0
     cleaned_by_epoch: int = 0
     removed_below: int = 0  # see `RemovalMarks`
-    is_whole: bool = False  # it knows of no damage of its own
+    is_intact: bool = False  # it knows of no damage of its own
 
 
 class Piece(NamedTuple):

@@ -1,4 +1,4 @@
-"""What a broker does with a request to change settings, before the controllers hear of it.
+"""Checks a request to change settings before the broker passes it to the controllers.
 
 The controllers know no broker's file, so the broker checks what depends on that: the limits for groups, their
 dead-letter topics, and the values of its own keys. Log levels are not stored at all (KIP-412), so it changes them

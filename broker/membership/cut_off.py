@@ -1,4 +1,4 @@
-"""Tells a broker that is cut off from one whose controllers are all down.
+"""Finds out whether this broker is cut off from the cluster, or all controllers are down.
 
 Either way, it hears no active controller. But if it is cut off, others lead its partitions by now, and no client should
 be sent here. If the controllers are down, no leader can be replaced, so each broker must go on. The other brokers know

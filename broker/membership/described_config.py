@@ -1,4 +1,4 @@
-"""A setting as DescribeConfigs tells it: its value, where that comes from, and what it hides. Pure."""
+"""A setting as DescribeConfigs reports it: its value, its source, and the values that it overrides. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds out whom this broker can reach, once it cannot connect to a leader that the controllers take for alive.
+"""Probes the other brokers when this one cannot connect to a leader that the controllers consider alive.
 
 Heartbeats carry the results. If the followers of a partition reach each other and not their leader, the active
 controller lets one of them lead (rule 38). The probes go on until the broker answers again, so that it gets no

@@ -1,8 +1,8 @@
-"""Keeps a broker from being fenced while its event loop is held up for a few seconds.
+"""Keeps a broker from being fenced while its event loop is blocked for a few seconds.
 
 Any call to a busy disk can take that long, and heartbeats are sent by the same loop. Fencing the broker would move its
 leaderships, and producers without idempotence would write duplicates. Kafka's broker has a thread for its heartbeats,
-and so is never fenced for a slow disk. Here a thread speaks only when the heartbeats are late, and only for
+and so is never fenced for a slow disk. Here a thread reports only when the heartbeats are late, and only for
 `broker.stall.grace.ms`: a broker whose disk hangs for good is still replaced.
 
 A process that is suspended, cut off or dead sends no reports either, and is fenced as soon as without them.
@@ -87,7 +87,7 @@ class StallWatch:
         self._stopped.wait(last.interval_ms * _PAUSE_INTERVALS / 1000)
 
     def _report(self, last: SentHeartbeat) -> None:
-        """Tells all controllers: if this node's own was the active one, another takes over meanwhile.
+        """Tells all controllers: if this node's own was the active one, another one takes over during the stall.
 
         Their answers do not matter. Controllers of older versions do not know the call.
         """

@@ -1,7 +1,6 @@
 """High watermarks of partitions of which this broker has no replica in sync, for the lag of its groups.
 
-Whoever scrapes must not wait for other brokers. So each scrape gets what was known before it, and has it renewed for
-the next one.
+A scrape must not wait for other brokers. So it gets the cached values, and starts a refresh for the next scrape.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ class QueueMetrics:
     """Metrics of the share groups that this broker coordinates, for autoscalers.
 
     The coordinator reports them, and not the leaders: it knows a group's partitions also while no member reads them,
-    and a series stays with it when leaders move. As in `remote_offsets.py`, a scrape gets what was known before it.
+    and a series stays with it when leaders move. As in `remote_offsets.py`, a scrape gets cached values.
 
     Lives on the broker's event loop.
     """

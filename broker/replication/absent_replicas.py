@@ -55,7 +55,7 @@ class AbsentReplicas:
     def __contains__(self, key: TopicIdPartition) -> bool:
         return key in self._keys
 
-    def are_being_given_up(self, image: MetadataImage) -> bool:
+    def are_being_reported_lost(self, image: MetadataImage) -> bool:
         """True until the controllers have noted the loss of all logs that the operator has declared lost."""
         is_possible = self.are_lost and image.metadata_version >= KAFKA_4_4_LEVEL
         return is_possible and not all(map(self._log_dirs.may_have_failed, self._keys))

@@ -1,4 +1,4 @@
-"""When a leader has appended its latest records, roughly. Their timestamps do not tell: producers choose those. Pure.
+"""Remembers roughly when a leader appended its latest records. Their timestamps are chosen by producers. Pure.
 
 A share group needs this if the leader could not be reached when the group began (groups/share/state_keeper.py).
 """

@@ -6,10 +6,11 @@ idea is that of Redpanda's coordinated compaction.
 
 That cannot protect a replica that loses what it has reported, as an old copy of a folder does, or one that was assigned
 a moment ago. So a follower also checks its log against what its leader has removed (`rules/removals.py`). Once in a
-leader epoch is enough: from then on the leader knows how far it is. If the check fails, the follower copies anew:
+leader epoch is enough: from then on the leader knows how far it is. If the check fails, the follower copies the log
+again:
 
     it copies nothing more, says so in its positions, and leaves the ISR
-    the leader allows it once it has read its own log and has no damage, for which this log might be the cure
+    the leader allows it once it has read its own log and has no damage, which it might need this log to repair
     its guard sets the log aside (rule 36), and only then it is emptied
 """
 
@@ -36,10 +37,10 @@ logger = logging.getLogger(__name__)
 _COMPACTIONS_MAX: Final = 3
 """A replica in sync is reported if it has not moved while the leader has compacted this often."""
 _BATCHES_BACK_MAX: Final = 20
-"""A presumed log that ends with so many markers and empty batches is copied anew without a comparison."""
+"""A presumed log that ends with this many markers and empty batches is copied again without a comparison."""
 
 
-class CopyAnew(Enum):
+class RecopyReason(Enum):
     """Why a follower must copy the whole log again."""
 
     MISSED_REMOVALS = auto()  # its leader cannot continue its log
@@ -91,17 +92,17 @@ class CoordinatedCompaction:
         "_removable_below",
         "_withheld_below",
         "copied_by",
-        "copies_anew",
+        "recopy_reason",
     )
 
     def __init__(self, partition: CompactedReplica) -> None:
         self._partition = partition
-        self.copies_anew: CopyAnew | None = None
+        self.recopy_reason: RecopyReason | None = None
         self.copied_by: Final[set[BrokerId]] = set()  # as the leader: the followers that take all records from it
         self._removable_below = 0  # as a follower: by the leader's last word
         self._checked_below = 0  # as a follower: the leader's `removed_below` that this log has been checked against
         self._clean_below: dict[BrokerId, int] = {}  # as the leader: by the followers' last words
-        self._reads: dict[BrokerId, asyncio.Task[None]] = {}  # as the leader: for each follower that copies anew
+        self._reads: dict[BrokerId, asyncio.Task[None]] = {}  # as the leader: for each follower that is recopying
         self._withheld_below = 0  # as the leader: by its last compaction
         self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
         marks = partition.log.removal_marks
@@ -118,8 +119,8 @@ class CoordinatedCompaction:
             self._reads.popitem()[1].cancel()
         if self._withheld_below:
             self._end_waiting()
-        if self.copies_anew is CopyAnew.MISSED_REMOVALS or (leads and self.copies_anew is not None):
-            self.stop_copying_anew()
+        if self.recopy_reason is RecopyReason.MISSED_REMOVALS or (leads and self.recopy_reason is not None):
+            self.stop_recopying()
 
     def removable_below(self) -> int:
         """The offset up to which all replicas are known to be compacted."""
@@ -139,9 +140,9 @@ class CoordinatedCompaction:
         except OSError as error:
             raise log.storage.error("cannot write the removal marks", error) from error
 
-    def follower_reported(self, broker_id: BrokerId, clean_below: int, *, copies_anew: bool = False) -> None:
+    def follower_reported(self, broker_id: BrokerId, clean_below: int, *, is_recopying: bool = False) -> None:
         """The latest word counts, even if it is lower: the follower may have lost its log."""
-        if not copies_anew and broker_id in self._reads:
+        if not is_recopying and broker_id in self._reads:
             self._reads.pop(broker_id).cancel()
         if self._clean_below.get(broker_id, 0) != clean_below:
             self._clean_below[broker_id] = clean_below
@@ -159,10 +160,10 @@ class CoordinatedCompaction:
         data.removed_below = log.removal_marks.removed_below
         data.clean_below = log.clean_below
 
-    def answer_copy_anew(self, data: ReplicaPartitionData, broker_id: BrokerId, end_offset: Offset) -> None:
-        """Tells a follower whether it may give up its log, which ends at this offset."""
+    def answer_recopy(self, data: ReplicaPartitionData, broker_id: BrokerId, end_offset: Offset) -> None:
+        """Tells a follower whether it may discard its log, which ends at this offset."""
         leader = self._partition.leader
-        data.answers_copy_anew = True
+        data.answers_recopy = True
         data.must_wait = leader is None or not self._has_read_log(broker_id) or broker_id in leader.state.isr.maximal
         if (crc := _crc_before(self._partition.log, end_offset)) is not None:
             data.previous_crc = crc
@@ -206,21 +207,21 @@ class CoordinatedCompaction:
 
     @property
     def keeps_copy(self) -> bool:
-        """True if the log must be set aside before it is copied anew. One that was still being copied need not."""
+        """True if the log must be set aside before it is copied again. One that was still being copied need not."""
         log = self._partition.log
-        return self.copies_anew is not None and log.removal_marks.copied_clean_below <= log.log_end_offset
+        return self.recopy_reason is not None and log.removal_marks.copied_clean_below <= log.log_end_offset
 
     def is_concerned(self, data: ReplicaPartitionData) -> bool:
         """True if `check` is needed although the topic is not compacted: it has been."""
-        return self._partition.log.offset_gaps.allowed or data.offset_gaps or self.copies_anew is not None
+        return self._partition.log.offset_gaps.allowed or data.offset_gaps or self.recopy_reason is not None
 
     def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
-        """Returns `action` if this log may be continued with the leader's, and else the next step of copying anew.
+        """Returns `action` if this log may be continued with the leader's, and else the next step of copying it again.
 
         :raises KafkaStorageError: the disk failed; nothing may be appended.
         """
         partition = self._partition
-        if data.answers_copy_anew or self.copies_anew is not None:
+        if data.answers_recopy or self.recopy_reason is not None:
             return self._next_step(data)
         log, marks = partition.log, partition.log.removal_marks
         self._removable_below = data.removable_below
@@ -229,7 +230,7 @@ class CoordinatedCompaction:
         if data.removed_below > self._checked_below and not is_empty:
             front = Front(end_offset, log.clean_below, log.last_stable_offset(end_offset) < end_offset)
             if not may_join(front, data.removed_below):
-                self.copy_anew(CopyAnew.MISSED_REMOVALS)
+                self.recopy(RecopyReason.MISSED_REMOVALS)
                 return AskAgain()
         self._checked_below = data.removed_below
         if data.removed_below > end_offset or max(data.clean_below, marks.copied_clean_below) > end_offset:
@@ -243,12 +244,12 @@ class CoordinatedCompaction:
 
     def _next_step(self, data: ReplicaPartitionData) -> Action:
         partition = self._partition
-        if self.copies_anew is None or not data.answers_copy_anew:
+        if self.recopy_reason is None or not data.answers_recopy:
             return AskAgain()
-        if self.copies_anew is CopyAnew.UNFIT_REPAIR and (data.has_damage or not partition.log.damage):
-            self.stop_copying_anew()  # a replica with a damaged range is better than none
+        if self.recopy_reason is RecopyReason.UNFIT_REPAIR and (data.has_damage or not partition.log.damage):
+            self.stop_recopying()  # a replica with a damaged range is better than none
             return AskAgain()
-        is_compared = self.copies_anew is CopyAnew.PRESUMED_ID and data.HasField("previous_crc")
+        is_compared = self.recopy_reason is RecopyReason.PRESUMED_ID and data.HasField("previous_crc")
         if is_compared and data.previous_crc == _crc_before(partition.log, partition.log.log_end_offset):
             self._confirm_presumed_log()
             return AskAgain()
@@ -265,30 +266,30 @@ class CoordinatedCompaction:
         """
         if self._partition.log.presumed_id.has_old_segments:
             if not leads:
-                self.copy_anew(CopyAnew.OLD_SEGMENTS)
+                self.recopy(RecopyReason.OLD_SEGMENTS)
         elif is_elected:
             self._confirm_presumed_log()
         else:
-            self.copy_anew(CopyAnew.PRESUMED_ID)
+            self.recopy(RecopyReason.PRESUMED_ID)
 
     def _confirm_presumed_log(self) -> None:
         self._partition.log.presumed_id.clear()
-        if self.copies_anew in (CopyAnew.PRESUMED_ID, CopyAnew.OLD_SEGMENTS):
-            self.stop_copying_anew()
+        if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.OLD_SEGMENTS):
+            self.stop_recopying()
 
-    def copy_anew(self, reason: CopyAnew) -> None:
+    def recopy(self, reason: RecopyReason) -> None:
         """Begins the steps at the top of this file with the next position."""
-        if self.copies_anew is None:
+        if self.recopy_reason is None:
             partition, log = self._partition, self._partition.log
-            self.copies_anew = reason
-            logger.warning("copies_anew partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
-            message = _PRESUMED if reason is CopyAnew.PRESUMED_ID else _OUTDATED
+            self.recopy_reason = reason
+            logger.warning("recopy_started partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
+            message = _PRESUMED if reason is RecopyReason.PRESUMED_ID else _OUTDATED
             partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, message)
 
-    def stop_copying_anew(self) -> None:
-        """The log is empty now, or is to be checked again."""
-        if self.copies_anew is not None:
-            self.copies_anew, self._checked_below = None, 0
+    def stop_recopying(self) -> None:
+        """The log is empty now, or must be checked again."""
+        if self.recopy_reason is not None:
+            self.recopy_reason, self._checked_below = None, 0
             self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
 
 
@@ -320,10 +321,10 @@ _WAITS: Final = (
 )
 _OUTDATED: Final = (
     "Its log may have records whose tombstones or transaction markers its leader no longer has. It sets the log aside "
-    "and copies it anew, as soon as it has left the in-sync replicas and its leader has read its own log and found "
+    "and copies it again, as soon as it has left the in-sync replicas and its leader has read its own log and found "
     "no damage."
 )
 _PRESUMED: Final = (
     "Nothing but the name of its folder shows that its log is this partition's. Unless its leader has the same last "
-    "batch, it sets the log aside and copies it anew, as soon as the leader has read its own and found no damage."
+    "batch, it sets the log aside and copies it again, as soon as the leader has read its own and found no damage."
 )

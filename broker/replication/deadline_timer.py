@@ -12,8 +12,9 @@ from .purgatory import Deadlines, Waiting
 W = TypeVar("W", bound=Waiting)
 
 EXPIRED_AT_ONCE_MAX: Final = 50
-"""Others have their turn after so many. A coordinator writes to its log for each, and after a long stop of the cluster
-there may be thousands."""
+"""After this many deadlines, other tasks get to run. A coordinator writes to its log for each, and after a long stop of
+the cluster there may be thousands.
+"""
 
 
 class DeadlineTimer(Generic[W]):

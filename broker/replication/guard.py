@@ -141,7 +141,7 @@ class ReplicaGuard:
         return known_epoch < self._unclean_epoch and not self.replica.electable
 
     def take(self, image: PartitionImage) -> bool:
-        """Applies metadata, after the replica has. Returns True if a follower that was stopped is to ask again."""
+        """Applies metadata, after the replica has. Returns True if a follower that was stopped must fetch again."""
         broker_id = self.replica.host.broker_id
         must_keep = image.must_keep_log(broker_id)
         is_new = image.leader_epoch != self._leader_epoch
@@ -197,7 +197,7 @@ class ReplicaGuard:
             must_keep=self._must_keep,
             was_disputed=self._is_disputed or log.presumed_id.is_set,
             controllers_decide=self.controllers_decide,
-            keeps_copy=data.answers_copy_anew and keeps_copy,
+            keeps_copy=data.answers_recopy and keeps_copy,
             set_aside=self._set_aside,
         )
         explanation = _explanation_of(data)

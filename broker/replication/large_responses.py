@@ -2,7 +2,7 @@
 
 A fetch returns at least one batch, so a hundred consumers of a topic with records of 100 MiB would take 10 GiB. Instead
 a large batch is read only if it fits into what is free. Otherwise its fetch waits as if there were no records yet. A
-client that leaves its response unread must not keep the others waiting for ever, so it is then disconnected. Pure.
+client that leaves its response unread must not keep the others waiting forever, so it is then disconnected. Pure.
 """
 
 from __future__ import annotations

@@ -185,7 +185,7 @@ class LeaderReplica:
             try:
                 header = check_produced_batch(records, size_bytes_max=RECORD_BATCH_BYTES_MAX)
             except CorruptRecordError:
-                if not _is_too_large_to_be_whole(records, config):
+                if not _is_start_of_oversized_batch(records, config):
                     raise
                 header = parse_header(records)  # nothing is written: it is a duplicate, or `_check_size` refuses it
         # The topic's settings may have become stricter since a batch was first appended, but its retry is still a
@@ -484,7 +484,7 @@ def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -
         )
 
 
-def _is_too_large_to_be_whole(records: Buffer, config: TopicConfig) -> bool:
+def _is_start_of_oversized_batch(records: Buffer, config: TopicConfig) -> bool:
     """True for the beginning of a large batch that the topic refuses. The gRPC listener does not keep the rest."""
     if len(records) < HEADER_SIZE:
         return False

@@ -103,7 +103,7 @@ class MissingRecords:
                 return True
             self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_LOST)
             return False
-        is_whole = is_filled and replaced_from is None
+        is_intact = is_filled and replaced_from is None
         if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
         log.missing_up_to = Offset(0)
@@ -111,7 +111,7 @@ class MissingRecords:
         # Records of which nobody knows that they were committed count only if no other replica could have them.
         is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset
         was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or is_best_log)
-        if is_whole or not (up_to or partition.replication_factor == 1 or was_last_copy):
+        if is_intact or not (up_to or partition.replication_factor == 1 or was_last_copy):
             return False
         self._report_loss(watched, log.log_end_offset if replaced_from is None else replaced_from)
         return True

@@ -113,7 +113,7 @@ class Partition:
         self.preferred_leader: BrokerId | None = None
         self._follower_fetches: FetchQueue | None = None  # consumers that read from this follower (KIP-392)
         self._follower_stable_fetches: StableFetches | None = None  # the same under read_committed
-        self.lacks_space = False  # the disk is full, and the controllers are to give this replica's role to another
+        self.lacks_space = False  # the disk is full, and the controllers should give this replica's role to another
         self._offer_again_ms = 0  # not before that time again
         self.waits_for_space = False  # a follower that copies nothing until its disk has space
         self._alone_until_ms = 0  # until then, failures of the log are not reported to the controllers again
@@ -142,7 +142,7 @@ class Partition:
     @property
     def failing(self) -> bool:
         """True if the log failed and the controllers may not know that yet."""
-        must_leave = self.is_half_emptied or self.compaction.copies_anew is not None
+        must_leave = self.is_half_emptied or self.compaction.recopy_reason is not None
         is_failing = self.failure is not None or (must_leave and self.electable)
         return is_failing and self.leader_epoch is not None and self.closed is None
 
@@ -495,8 +495,8 @@ class Partition:
         self.host.fetch_again(self)
 
     def leave_isr(self) -> None:
-        """Asks the controllers to make a follower that must copy its log anew neither in sync nor eligible."""
-        self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied anew"))
+        """Asks the controllers to make a follower that must copy its log again neither in sync nor eligible."""
+        self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied again"))
 
     def _take_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
         """A follower that has withdrawn its position takes nothing else from its leader."""
@@ -602,7 +602,7 @@ class Partition:
         finally:
             self._keep_high_watermark_within()
         self.failure = None
-        self.compaction.stop_copying_anew()
+        self.compaction.stop_recopying()
 
     def _start_over_later(self) -> None:
         """Has `follow` repeated if the log failed while it was being emptied: until then it accepts no records.

@@ -1,7 +1,7 @@
 """Requests to the replicas of this broker, and their outcomes, for one partition each. The protocol does not matter.
 
-In an outcome with an error, numbers without a meaning are None. Types of which every request makes some are no frozen
-dataclasses, which take three times as long to make. Pure.
+In an outcome with an error, numbers without a meaning are None. The types that every request creates are not frozen
+dataclasses, because those take three times as long to create. Pure.
 """
 
 from __future__ import annotations
@@ -173,7 +173,7 @@ class FetchOutcome(Value):
         self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
 
     def without_records(self) -> FetchOutcome:
-        """For a client that has used up its quota."""
+        """Returns the outcome for a client that has exceeded its quota."""
         return self.replace(records=b"", aborted_transactions=None)
 
     @property

@@ -643,7 +643,7 @@ class Partitions:
             if self._is_new_history:  # nobody has asked for a deletion: the recovery may not have known this replica
                 self._log_dirs.set_aside(topic_id_partition)
                 self.conflicts.folders_changed()
-            # Whoever moves a replica means to move its records, not to lose those that no other replica has (rule 36).
+            # Moving a replica must not lose the records that no other replica has (rule 36).
             elif partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 self._log_dirs.set_aside(topic_id_partition, SetAsideReason.CONFLICT)
                 self.conflicts.folders_changed()

@@ -1,4 +1,4 @@
-"""What is wrong with the replicas of this broker. Heartbeats carry it to the active controller (rule 44)."""
+"""Collects the problems of this broker's replicas. Heartbeats carry them to the active controller (rule 44)."""
 
 from __future__ import annotations
 

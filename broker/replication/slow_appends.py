@@ -125,11 +125,11 @@ class SlowRequest:
 class SlowAppend:
     """One batch that must wait."""
 
-    __slots__ = ("_appender", "_guard", "_index", "_request", "_topic_id", "_whole", "size", "uncounted_size")
+    __slots__ = ("_appender", "_guard", "_index", "_parent", "_request", "_topic_id", "size", "uncounted_size")
 
-    def __init__(self, appender: AppendOne, whole: SlowRequest, index: int, request: PartitionProduce) -> None:
+    def __init__(self, appender: AppendOne, parent: SlowRequest, index: int, request: PartitionProduce) -> None:
         self._appender = appender
-        self._whole = whole
+        self._parent = parent
         self._index = index
         self._request = request
         self._guard: TransactionGuard | None = None
@@ -137,11 +137,11 @@ class SlowAppend:
         self.size = len(request.records)
         # Views belong to requests of the Kafka listener, which has its own limit. Here they could block gRPC clients.
         self.uncounted_size = 0 if isinstance(request.records, memoryview) else self.size
-        whole.expect()
+        parent.expect()
 
     def is_wanted(self, waiting_bytes: int) -> bool:
         """False if the client has disconnected. But a client with acks=0 may rely on every batch that it has sent."""
-        return not self._whole.future.cancelled() or (self._whole.acks == 0 and waiting_bytes <= ABANDONED_BYTES_MAX)
+        return not self._parent.future.cancelled() or (self._parent.acks == 0 and waiting_bytes <= ABANDONED_BYTES_MAX)
 
     def append(self, prepared: PreparedBatch | None) -> UnpreparedBatch | None:
         """Appends the batch. Returns None if it was appended or refused, or the batch if it must be prepared first.
@@ -151,12 +151,12 @@ class SlowAppend:
         request = self._request
         if request.topic_id is None and self._appender.topic_id_of(request.topic, request.partition) != self._topic_id:
             gone = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION  # another topic has this name now
-            self._whole.decide(self._index, (ProduceOutcome(gone, gone.message), None, None))
+            self._parent.decide(self._index, (ProduceOutcome(gone, gone.message), None, None))
             return None
-        appended = self._appender.append_one(request, self._whole.acks, prepared, self._guard)
+        appended = self._appender.append_one(request, self._parent.acks, prepared, self._guard)
         if isinstance(appended, UnpreparedBatch):
             return appended
-        self._whole.decide(self._index, appended)
+        self._parent.decide(self._index, appended)
         return None
 
     async def join(self, joins: TransactionJoins | None, unjoined: UnjoinedBatch, *, is_late: bool) -> bool:
@@ -166,17 +166,17 @@ class SlowAppend:
 
         :raises KafkaError: the batch is refused.
         """
-        whole, request = self._whole, self._request
-        if whole.writer is None or joins is None:
+        parent, request = self._parent, self._request
+        if parent.writer is None or joins is None:
             raise InvalidTxnStateError("the batch is transactional, but the request has no transactional id")
-        transaction = whole.writer.transaction
+        transaction = parent.writer.transaction
         if is_late:
             raise transaction_ended(transaction)
         topic_partition = TopicPartition(request.topic, request.partition)
         topic_id, first_sequence = request.topic_id or self._topic_id, unjoined.header.base_sequence
-        join = joins.join(unjoined.guards, topic_partition, topic_id, whole.writer, first_sequence)
-        await asyncio.wait((join.response, whole.future), return_when=asyncio.FIRST_COMPLETED)
-        if not join.response.done() and whole.acks:
+        join = joins.join(unjoined.guards, topic_partition, topic_id, parent.writer, first_sequence)
+        await asyncio.wait((join.response, parent.future), return_when=asyncio.FIRST_COMPLETED)
+        if not join.response.done() and parent.acks:
             return False  # the client has disconnected
         error = await join.response
         if error is ErrorCode.NONE:
@@ -184,15 +184,15 @@ class SlowAppend:
             return True
         client_error = transaction.produce_error(error)
         message = f"the coordinator of transaction {transaction.transactional_id} says: {error.message}"
-        whole.decide(self._index, (self._appender.refuse(request, client_error, message), None, None))
+        parent.decide(self._index, (self._appender.refuse(request, client_error, message), None, None))
         return False
 
     def refuse(self, error: KafkaError, clock: Clock | None = None) -> None:
-        self._whole.decide(self._index, (refusal(error, clock), None, None))
+        self._parent.decide(self._index, (refusal(error, clock), None, None))
 
     def fail(self, error: Exception) -> None:
         """Fails the whole request after a bug."""
-        self._whole.fail(error)
+        self._parent.fail(error)
 
 
 class SlowAppends:
@@ -239,18 +239,18 @@ class SlowAppends:
 
         The other batches of the request are already appended, and wait for `waits`.
         """
-        whole = SlowRequest(self._appender, outcomes, acks, timeout_ms, writer)
-        appends = [SlowAppend(self._appender, whole, index, request) for index, request in slow]
+        parent = SlowRequest(self._appender, outcomes, acks, timeout_ms, writer)
+        appends = [SlowAppend(self._appender, parent, index, request) for index, request in slow]
         if waits:
-            whole.expect()
+            parent.expect()
         for append, (_, request) in zip(appends, slow, strict=True):
             if self._closing:
                 append.refuse(_stops())
             else:
                 self._enqueue(queue_name(request, writer), append)
         if waits:
-            whole.wait_for_isr(waits)
-        return whole.future
+            parent.wait_for_isr(waits)
+        return parent.future
 
     def _enqueue(self, name: QueueName, append: SlowAppend) -> None:
         self._bytes += append.size

@@ -1,4 +1,4 @@
-"""Which client sends a gRPC call, and the parts of the broker as this client may use them."""
+"""Identifies the client of a gRPC call, and gives it a view of the broker that is limited by its rights."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class _Caller:
 
 
 class Callers:
-    """Who is at the other end of each gRPC connection, for the list of clients.
+    """Tracks the client of each gRPC connection, for ListConnections.
 
     gRPC reports neither new connections nor closed ones. So each call leaves a note here, and a list compares the notes
     with the open sockets. A produce stream leaves one note, not one for each request.

@@ -1,4 +1,4 @@
-"""Stands before every method for clients: no request with more entries than its client's rights explain.
+"""An interceptor that refuses requests with more entries than their client's rights can justify.
 
 The limit is that of `access/view.py`. A request beyond it is not even parsed. A broker without an authorizer
 has no such guard, because there every client has all rights.

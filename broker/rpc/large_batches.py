@@ -1,8 +1,8 @@
 """Joins the large batches that producers send in pieces (`ProduceRequest` in proto/broker.proto).
 
-gRPC receives a whole message before anybody knows who has sent it, so its limit stays low. A batch gets more memory
+gRPC receives a whole message before the broker knows its sender, so its limit stays low. A batch gets more memory
 only once it is clear that this client may write it to this partition, and only a few get it at a time. The streams of
-the others are not read meanwhile, so that flow control holds their clients back.
+the others are not read during that time, so that flow control holds their clients back.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ async def _joined(first: ProduceRequest, pieces: AsyncIterator[bytes]) -> Produc
         raise RequestTimedOutError(f"a large batch did not arrive within {ARRIVAL_SECONDS_MAX:g} s") from None
     finally:
         parts.clear()  # a traceback would keep them
-    whole = ProduceRequest()  # gRPC and its guards keep `first` for some time
-    whole.CopyFrom(first)
-    whole.is_incomplete = False
-    whole.partitions[0].records = batch
-    return whole
+    joined = ProduceRequest()  # gRPC and its guards keep `first` for some time
+    joined.CopyFrom(first)
+    joined.is_incomplete = False
+    joined.partitions[0].records = batch
+    return joined

@@ -1,4 +1,4 @@
-"""Stands before every method of the gRPC listener: no call without a login, and not too many of one user."""
+"""An interceptor that refuses gRPC calls without a login, and limits the calls of each user."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         self._look_for_overdue(loop.time())
 
     def _look_for_overdue(self, now_s: float) -> None:
-        """Without this, whoever once had a password could keep all calls of its user busy for ever."""
+        """Without this, whoever once had a password could keep all calls of its user busy forever."""
         for call in self._admitted.values():
             if call.is_at_work:
                 call.ends_s = max(call.ends_s, now_s)

@@ -1,4 +1,4 @@
-"""Who the clients of the gRPC listener are: by a token, by a certificate, or nobody in particular.
+"""Authenticates the clients of the gRPC listener: by a token, by a certificate, or as anonymous.
 
 A user logs in once with the call `Login`, and gets a token for all others, for which `login_guard.py` asks. Without
 security settings, nothing is asked.
@@ -103,7 +103,7 @@ class GrpcLogins:
         return self.security.sasl is not None or self.security.tls is not None
 
     def client(self, context: Context) -> ClientIdentity:
-        """Who sends this call. :raises LoginError: the client has not logged in, or its login has ended"""
+        """Returns the client of this call. :raises LoginError: the client has not logged in, or its login has ended"""
         return self._client(context)[0]
 
     def _client(self, context: Context) -> tuple[ClientIdentity, float | None]:

@@ -1,4 +1,4 @@
-"""Who sends a gRPC call: the host and the name of the client. Groups and transactions show them to operators."""
+"""Reads the host and the name of a gRPC call's client. Groups and transactions show them to operators."""
 
 from __future__ import annotations
 

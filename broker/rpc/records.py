@@ -1,4 +1,4 @@
-"""Service Records of proto/records.proto. The rules are in `plain/`."""
+"""Service Records of proto/records.proto. The rules are in `gateway/`."""
 
 from __future__ import annotations
 

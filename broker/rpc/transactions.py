@@ -40,9 +40,9 @@ from .peer import attempt_of, client_host, client_id
 IDS_PER_REQUEST_MAX: Final = 10_000
 PRODUCERS_PER_RESPONSE_MAX: Final = 100_000
 _PROTOCOL_VERSION: Final = 2
-"""Of transactions: that of KIP-890."""
+"""The transaction protocol of KIP-890."""
 _OPERATORS_VERSION: Final = 0
-"""Of a marker that an operator writes: it may have the epoch of the transaction itself."""
+"""The transaction version of a marker that an operator writes, which may have the epoch of the transaction itself."""
 
 
 class TransactionCalls(broker_pb2_grpc.BrokerServicer):

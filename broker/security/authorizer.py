@@ -132,6 +132,6 @@ class Authorizer:
             )
 
     def log_denial(self, question: Question) -> None:
-        """For a denial that was decided elsewhere by the same rules."""
+        """Records a denial that was decided elsewhere by the same rules."""
         self.denials += 1
         self._trail.denied(question, self._clock.monotonic_ms())

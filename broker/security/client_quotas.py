@@ -1,8 +1,8 @@
 """The quotas of this broker's clients: how much each has used, and how long it must pause (KIP-13, KIP-55, KIP-124).
 
 Clients are not refused but slowed down. Those that share a limit, such as all connections of one user, share its use.
-Nobody waits until the quota is free, because busy clients may never leave it so. Each waits for what was owed when it
-came, and then has its turn.
+A request does not wait until the quota is free, because busy clients may keep it exhausted. It waits only for the
+excess that existed when it arrived.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ _Limit = tuple[QuotaEntity, float]
 
 @dataclass(slots=True)
 class _Usage:
-    """Of one quota, by all who share it."""
+    """The use of one quota by all clients that share it."""
 
     rate: SampledRate = field(default_factory=SampledRate)
     # The rate forgets after eleven seconds, but one large batch can earn a longer pause.
     paused_until_ms: int = 0
     limit: float = 0.0  # by which that was calculated
-    # Of the produce requests that wait before they are written: their order, and when the last one is paid for.
+    # The order of the produce requests that wait for the quota, and when the last one may proceed.
     line: asyncio.Lock = field(default_factory=asyncio.Lock)
     line_moves_ms: float = 0
 
@@ -87,7 +87,7 @@ class ClientQuotas:
         return min(WINDOW_MS, self._pause_ms(REQUEST_PERCENTAGE, user, client_id, 100 * seconds))
 
     async def admit_produce(self, user: str, client_id: str, connection: Hashable, size_bytes: int) -> None:
-        """Waits until a produce request has its turn, and counts it. One that is given up does not count.
+        """Waits until a produce request has its turn, and counts it. A cancelled request does not count.
 
         A turn lasts for a second, and for as many bytes as the quota allows in it. So the small requests that a
         connection has sent in a row need one turn together.
@@ -110,7 +110,7 @@ class ClientQuotas:
             _forget_oldest(self._produce_turns)
 
     async def _wait_in_line(self, usage: _Usage, user: str, client_id: str) -> None:
-        """For the pause that is due now, and until the requests that came earlier are paid for."""
+        """Waits for the pause that is due now, and until the requests that came earlier are paid for."""
         due_ms: float = usage.paused_until_ms
         async with usage.line:
             while True:
@@ -221,6 +221,6 @@ class ClientQuotas:
 
 
 def _forget_oldest(turns: dict[Any, Any]) -> None:
-    """Connections end without telling, so their turns would stay for ever."""
+    """Connections end without telling, so their turns would stay forever."""
     if len(turns) > REMEMBERED_MAX:
         del turns[next(iter(turns))]

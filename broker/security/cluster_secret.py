@@ -1,4 +1,5 @@
-"""Gets the cluster a secret if it has none: brokers sign the tokens of their gRPC clients with it (`login_token.py`).
+"""Creates the cluster's secret if it has none. Brokers sign the tokens of their gRPC clients with it
+(`login_token.py`).
 
 The controllers create it together with the first SCRAM user. A cluster whose users all come from an identity provider
 has no such user. So the broker adds one, with keys that no password leads to, and removes it again. The secret stays.

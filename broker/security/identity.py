@@ -1,4 +1,4 @@
-"""Who a client is: the result of its login, and where it connects from."""
+"""The identity of a client: its principal, and the host that it connects from."""
 
 from __future__ import annotations
 

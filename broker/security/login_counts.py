@@ -1,4 +1,4 @@
-"""How logins have ended at a broker since it started, for its metrics."""
+"""Counts the successful, failed and expired logins of a broker, for its metrics."""
 
 from __future__ import annotations
 

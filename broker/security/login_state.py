@@ -1,4 +1,4 @@
-"""What a connection to a listener with SASL may ask for before, during and after its login. Pure.
+"""Decides which requests a SASL connection may send before, during and after its login. Pure.
 
     in the state      a request                       leads to
     NEW               ApiVersions                     VERSIONS_KNOWN

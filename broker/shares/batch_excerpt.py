@@ -15,11 +15,11 @@ from ...proto.records.compression import records_of
 from ...proto.records.scan import read_varint
 
 RECORDS_BYTES_MAX: Final = 8 * 1024 * 1024
-"""A batch whose uncompressed size exceeds this is sent whole: cutting it would block the event loop."""
+"""A batch whose uncompressed size exceeds this is sent uncut: cutting it would block the event loop."""
 
 
 class BatchExcerpts:
-    """One whole, checked batch. It caches the positions of the records that it has scanned."""
+    """One complete, checked batch. It caches the positions of the records that it has scanned."""
 
     def __init__(self, batch: Buffer, header: RecordBatchHeader) -> None:
         self.header: Final = header
@@ -44,10 +44,10 @@ class BatchExcerpts:
         try:
             self._find_up_to(last + 1)
             start, end = self._positions[first], self._positions[last + 1]
-            is_whole = self._delta_of(first) == first and self._delta_of(last) == last and end <= len(records)
+            is_intact = self._delta_of(first) == first and self._delta_of(last) == last and end <= len(records)
         except (IndexError, OverflowError, KafkaError):
             return self.batch
-        if not is_whole or end - start >= header.batch_length:
+        if not is_intact or end - start >= header.batch_length:
             return self.batch
         plain = header.replace(attributes=header.attributes & ~COMPRESSION_MASK, record_count=last - first + 1)
         return signed_batch(plain, records[start:end])

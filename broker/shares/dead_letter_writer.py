@@ -3,8 +3,8 @@
 Kafka gives up after five attempts, and archives the record without a letter. Here it stays ARCHIVING until its letter
 is written, and the reason is shown in the log, in the group's progress and among the cluster's problems.
 
-The broker writes in its own name. The topic must have agreed to that with a setting, and whoever names it in a group's
-settings needs the right to write to it (broker/access/commands.py).
+The broker writes in its own name. The topic must have agreed to that with a setting, and the user who names it in a
+group's settings needs the right to write to it (broker/access/commands.py).
 """
 
 from __future__ import annotations

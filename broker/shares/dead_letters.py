@@ -1,4 +1,4 @@
-"""What a dead letter holds (KIP-1191). Pure.
+"""Builds dead letters (KIP-1191). Pure.
 
 Its headers say which record a share group could not process, and why. Unlike in Kafka, a copy keeps the record's
 headers, and a header says so if the record could not be copied.

@@ -1,4 +1,4 @@
-"""What the leader of a partition tells the coordinators of share groups."""
+"""Answers the requests that share group coordinators send to a partition leader."""
 
 from __future__ import annotations
 

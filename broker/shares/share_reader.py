@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 READ_BYTES_MAX: Final = 1024 * 1024
 """For one read; the first batch is read even if it is larger."""
 _CUT_BYTES_MIN: Final = 4096
-"""A smaller batch is sent whole."""
+"""A smaller batch is sent uncut."""
 
 
 class Read(NamedTuple):

@@ -1,4 +1,4 @@
-"""The bytes of a snapshot, the same between brokers and in the coordinator's log. Pure."""
+"""Encodes snapshots. Brokers send them in the same format that the coordinator stores. Pure."""
 
 from __future__ import annotations
 

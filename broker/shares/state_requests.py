@@ -1,4 +1,4 @@
-"""What leaders and coordinators of share groups ask each other, in the messages of proto/share_state.proto."""
+"""Builds and sends the requests between leaders and coordinators of share groups (proto/share_state.proto)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What each request does to a transactional id, and what it is answered: Kafka's rules of transactions. Pure.
+"""Kafka's rules for transactions: how each request changes a transactional id, and which response it gets. Pure.
 
 Each function takes the metadata as they are in the log, and returns a `Decision`: the metadata as they are from now on,
 and the answer. Without an answer, the request must wait until the transaction before it is completed; then it is

@@ -1,10 +1,10 @@
-"""Keeps requests of protocol 1 that come late out of the next transaction (KAFKA-17754). Pure.
+"""Keeps delayed requests of protocol 1 out of the next transaction (KAFKA-17754). Pure.
 
-With protocol 1, all transactions of a producer have the same epoch. If an EndTxn is held up on its way, the client
+With protocol 1, all transactions of a producer have the same epoch. If an EndTxn is delayed in the network, the client
 sends it again and goes on. When the first one arrives, it looks like the end of the next transaction. In Kafka it ends
 that one, so that only a part of its records counts.
 
-Only the connection tells such a request from others. A client waits for the answer, or gives up the connection. So when
+Only the connection tells such a request from others. A client waits for the answer, or closes the connection. So when
 a transaction begins or ends, no request from before can be under way on the connection that has brought this about, nor
 on one that was opened later. On any other connection, the first request that would change something has no effect, and
 is answered with CONCURRENT_TRANSACTIONS. All clients repeat their request after this error, which is common. Nobody

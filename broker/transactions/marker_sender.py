@@ -1,4 +1,4 @@
-"""Brings markers to the leaders of partitions, until each partition has its marker or is known to be deleted.
+"""Sends markers to the leaders of partitions, until each partition has its marker or is known to be deleted.
 
 Markers that are due at the same moment travel in one request to each leader broker. A marker is open until its
 partition is settled:
@@ -16,9 +16,9 @@ An answer may be lost, so a leader can get a marker twice; the log knows it then
 undecided for their readers, so nothing here gives up (KAFKA-9777, KAFKA-16352).
 
 A request may also be held back until the producer is in its next transaction. With protocol 2 that has another epoch.
-With protocol 1 it has the same one, and the leader goes by the number of the decision, which only the leader knows that
-has written the marker (`log/producer_state.py`). So such a request names the leadership that it is meant for, and the
-partition is settled by the last leader that was asked.
+With protocol 1 it has the same one, and the leader compares the number of the decision, which is known only to the
+leader that wrote the marker (`log/producer_state.py`). So such a request names the leadership that it is meant for, and
+the partition is settled by the last leader that was asked.
 """
 
 from __future__ import annotations
@@ -195,7 +195,7 @@ class LeaderMarkerSender:
         marker.attempts += 1
         marker.sent_to = self._leader_of(marker.partition)
         if marker.sent_to is None:
-            # Its transactional id cannot be used meanwhile, and only an operator can bring the partition back.
+            # Its transactional id cannot be used until then, and only an operator can bring the partition back.
             _log_wait(marker, ErrorCode.LEADER_NOT_AVAILABLE)
             return
         if not self._queues:
@@ -234,7 +234,7 @@ class LeaderMarkerSender:
         except NetworkError as error:
             logger.info("markers_unanswered leader=%d partitions=%d error=%s", leader, len(attempts), error)
             errors = [ErrorCode.NETWORK_EXCEPTION] * len(attempts)
-        except Exception:  # outermost: a marker that is forgotten would hold up its readers for ever
+        except Exception:  # outermost: a marker that is forgotten would hold up its readers forever
             logger.exception("markers_failed leader=%d partitions=%d", leader, len(attempts))
             errors = [ErrorCode.UNKNOWN_SERVER_ERROR] * len(attempts)
         sent = [attempt for its_attempts in by_delivery.values() for attempt in its_attempts]

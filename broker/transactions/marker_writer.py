@@ -5,7 +5,7 @@ once. Markers for `__consumer_offsets` go to the group coordinator, because the 
 offsets become visible.
 
 A log refuses the markers of older coordinators. So a marker with too high a coordinator epoch would shut out the real
-coordinator for ever, and is not written. A coordinator has the leader epoch of its partition of `__transaction_state`.
+coordinator forever, and is not written. A coordinator has the leader epoch of its partition of `__transaction_state`.
 Kafka's tools for operators send the epoch that the log has, or 0 (KIP-664). If a coordinator is so new that this broker
 has not heard of it yet, it sends the marker again.
 """
@@ -40,7 +40,7 @@ class EndedTransaction(NamedTuple):
     marker: TransactionMarker
     transaction_version: int  # 2: the marker's epoch is above that of the records (KIP-1228)
     partitions: Sequence[TransactionPartition]
-    # Of the leadership that is meant, for each partition, or none at all. None: any.
+    # The leader epoch that each partition must have, where None allows any. If it is empty, none is checked.
     leader_epochs: Sequence[LeaderEpoch | None] = ()
 
     def targets(self) -> Iterator[tuple[TransactionPartition, LeaderEpoch | None]]:

@@ -1,4 +1,4 @@
-"""Producer ids at hand, for decisions that cannot wait until a controller gives some."""
+"""Keeps a few producer ids in reserve, for decisions that cannot wait for a controller."""
 
 from __future__ import annotations
 

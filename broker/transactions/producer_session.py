@@ -1,4 +1,4 @@
-"""Whether the process that uses a transactional id is alive, so that its open transaction ends soon if it is not. Pure.
+"""Tracks whether a transactional producer is alive, so that the transaction of a dead one is aborted soon. Pure.
 
 Klamm's producers keep a stream to their coordinator open, and send heartbeats on it. When a process ends, its system
 closes the connection, and the coordinator notices at once. But a connection can also break while the process lives.
@@ -31,7 +31,7 @@ class ProducerSession:
     last_heartbeat_ms: int  # the last heartbeat
 
     def forget_heartbeats(self) -> None:
-        """For a stream that the broker ends by itself. That says nothing about the process, so it aborts nothing."""
+        """Call it when the broker ends a stream. That says nothing about the process, so it aborts nothing."""
         self.last_heartbeat_ms -= SILENCE_MS
 
 

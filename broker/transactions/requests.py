@@ -1,4 +1,4 @@
-"""Requests to the transaction coordinator, and their answers. The protocol they came with does not matter. Pure."""
+"""Requests to the transaction coordinator, and their answers. They are the same for both protocols. Pure."""
 
 from __future__ import annotations
 

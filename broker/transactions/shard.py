@@ -1,6 +1,6 @@
 """The transactional ids of one partition of __transaction_state, in one leader epoch of this broker.
 
-How they are loaded, written and told of time is the runtime's matter (`coordination/shard.py`). This sends the markers.
+The base class (`coordination/shard.py`) loads and writes them, and runs their timers. This class sends their markers.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class _Outcome(Enum):
 
 
 class _Progress(Enum):
-    """Of the markers, while the state is a Prepare one."""
+    """How far the markers are, while the state is PrepareCommit or PrepareAbort."""
 
     TO_SEND = "to send"
     DUE = "due"
@@ -134,7 +134,7 @@ class Transaction:
         self._retry_at_ms = 0
         self._complete_at_ms = 0  # without a request; once every partition has its marker
         self._opened_ms = self._used_ms = now_ms  # monotonic, unlike the times in the metadata
-        self._unused_days = 0  # since `_used_ms`, when the machine last looked whether it is to be forgotten
+        self._unused_days = 0  # since `_used_ms`, when the machine last checked whether it has expired
         self._is_time_out_logged = False
         self._liveness: Liveness | None = None  # None: the producer has not connected to this coordinator
         self._added: dict[TransactionPartition, None] = {}  # by a client, and their leaders were not told yet

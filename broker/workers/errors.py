@@ -1,4 +1,4 @@
-"""What ends a broker because of its workers."""
+"""The error that stops a broker when one of its workers fails."""
 
 from __future__ import annotations
 

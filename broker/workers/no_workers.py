@@ -1,4 +1,4 @@
-"""What a broker has instead of `processes.Workers` if it is a single process, so that it need not import that."""
+"""Replaces `processes.Workers` in a broker without workers, which then need not import that module."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a broker tells its worker, through the worker's standard input.
+"""The messages that a broker sends to a worker, through the worker's standard input.
 
     1. one line of JSON      the broker's settings. They may have passwords, so they are not in the command line
     2. an empty line         the broker has registered, and the controllers know of workers: this one may register

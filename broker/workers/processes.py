@@ -1,6 +1,6 @@
 """The processes that a broker starts if `num.workers` is above 1. They live and end with it.
 
-Each is a whole broker, and shares nothing with the others. They load their logs while the broker loads its own,
+Each is a complete broker, and shares nothing with the others. They load their logs while the broker loads its own,
 register after it, and hand over their leaderships at the same time as it does. If one of them ends, the broker and the
 rest stop in order, so that whatever supervises the broker starts it again as a whole.
 
@@ -58,7 +58,7 @@ class Workers:
         self.behind = set(worker_ids)
         """Those that have not been ready since their start, as when they repair damage."""
         self.failure: WorkerError | None = None
-        """Of the first worker that did not end in order, or ended before it was told to."""
+        """The error of the first worker that did not end in order, or ended before it was told to."""
 
     @property
     def are_serving(self) -> bool:

@@ -1,4 +1,4 @@
-"""What the metadata say about the workers of a broker, for /readyz. Pure."""
+"""Checks in the metadata that a broker's workers are serving, for /readyz. Pure."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from ...proto.identifiers import BrokerId
 def why_workers_are_missing(image: MetadataImage, broker_id: BrokerId, started: Collection[BrokerId]) -> str | None:
     """Names a worker that should serve and does not, or None.
 
-    That includes one that `num.workers` no longer starts, as long as it has replicas. Whoever lowers the setting on one
-    broker after another is stopped by this before a partition loses its last replica.
+    That includes one that `num.workers` no longer starts, as long as it has replicas. This stops a rolling restart that
+    lowers the setting before a partition loses its last replica.
     """
     for worker_id in started:
         if not image.is_active(worker_id):

@@ -1,4 +1,4 @@
-"""What each of the `num.workers` processes of a broker gets of its own.
+"""Derives the id, the folders and the ports of each of a broker's `num.workers` processes.
 
 worker    id                folder               each port, also the advertised ones
 0         node.id           log.dirs             as configured; this is the broker's own process

@@ -1,1 +1,1 @@
-"""Time that a test moves: it ages what exists, and changes no clock. `commands.py` has the steps."""
+"""Time travel for tests: it makes existing data older, and changes no clock. `commands.py` has the steps."""

@@ -1,4 +1,4 @@
-"""What tests have added to the age of things, one advance after another. Pure.
+"""Tracks the time that tests have skipped, and computes its effect on retention, compaction and expiry. Pure.
 
 Clients keep real time, so moving the broker's clock would expire healthy members, and delete records that are written
 afterwards. An advance therefore says what it applies to, and the age of a thing is its real age plus the advances that

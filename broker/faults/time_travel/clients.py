@@ -1,4 +1,4 @@
-"""Which group members and transactional producers are still there, by their last requests to this broker."""
+"""Tracks which group members and transactional producers are still alive, from their last requests to this broker."""
 
 from __future__ import annotations
 

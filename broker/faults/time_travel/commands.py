@@ -1,12 +1,12 @@
-"""The commands with which the kit moves time (`testing/moved_time.py`), and the task that keeps it moved.
+"""The test kit's commands for time travel (`testing/moved_time.py`), and the task that keeps applying it.
 
     time_look     which clients are gone, as far as this broker knows
     time_apply    takes an advance, does what is due by it, and says what is not finished; the kit repeats it
     time_mark     where the logs end: an advance ages the records below
     time_forget   drops all advances
 
-What an advance has not made due becomes due later, by real time, perhaps at another leader or coordinator. So once
-there is an advance, the work of `time_apply` is also done every second.
+Something that has not expired after an advance may expire as real time passes, perhaps at another leader or
+coordinator. So once there is an advance, the work of `time_apply` is also done every second.
 """
 
 from __future__ import annotations
@@ -193,8 +193,8 @@ def _is_due(metadata: TransactionMetadata, shard: TransactionShard, advances: Ad
 class AdvanceFiles:
     """Keeps the advances in files, so that they hold for a broker that restarts, or was down or paused at the time.
 
-    All brokers share one file beside the control socket. That goes when the whole cluster stops, so each has a copy in
-    its log folder, too. Neither is synced: a test cluster need not survive a power cut.
+    All brokers share one file beside the control socket. That file is removed when the whole cluster stops, so each has
+    a copy in its log folder, too. Neither is synced: a test cluster need not survive a power cut.
     """
 
     def __init__(self, shared_folder: Path, own_folder: Path) -> None:

@@ -24,7 +24,7 @@ _TEXT_BYTES_MAX: Final = 32_000
 """The longest id or name in a request, in bytes. A record's string can have 32,767 bytes. This limit is lower, because
 a new member id is longer than the client id or instance id that it begins with."""
 _METADATA_BYTES_MAX: Final = 1_000_000
-"""Of all protocols of one member. A generation with a larger member would not fit into a record."""
+"""The limit for all protocols of one member together. A generation with a larger member would not fit into a record."""
 
 
 def check_join(request: JoinRequest, config: GroupConfig) -> ErrorCode:

@@ -1,4 +1,4 @@
-"""What depends on a record of a classic group that is on its way into the log, and what happens if it fails. Pure."""
+"""The actions that follow when a classic group's record is committed, or when its append fails. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""By when members of the classic protocol must take their next step in a KIP-848 group. Pure.
+"""The deadlines for members that use the classic protocol in a KIP-848 group. Pure.
 
 A member that is told of a rebalance must join again within its rebalance time-out. One that has joined must ask for its
 assignment within the same time. Like sessions, these deadlines are not in the log. Times are the clock's monotonic time

@@ -1,7 +1,7 @@
 """A member of a KIP-848 group that uses the classic protocol: what its JoinGroup, SyncGroup and Heartbeat mean. Pure.
 
 While a group moves from one protocol to the other, it has members of both. The coordinator assigns the partitions of
-all of them. A member of the classic protocol is told of its part in its own words:
+all of them. A member of the classic protocol sees the group's state in the terms of that protocol:
 
     generation                 its member epoch
     REBALANCE_IN_PROGRESS      there is something to revoke or to take: it must join again

@@ -9,7 +9,7 @@ While a group moves from the classic protocol to this one, or back, it has membe
 `classic_join.py`, the changes from one type of group to the other in `upgrade.py` and `downgrade.py`.
 
 Deadlines are not in the log: the end of each member's session, and the time by which it must have revoked partitions.
-A coordinator that loads a group gives every member a whole time-out again.
+A coordinator that loads a group gives every member a full time-out again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What follows when a member joins or sends a heartbeat, after its own fields are taken up. Pure."""
+"""Advances a group after a member's join or heartbeat has updated that member's own fields. Pure."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 In a homogeneous group, where all members subscribe to the same topics, the numbers of any two members differ by at most
 one, and no partition moves without need. In a heterogeneous group the result comes close. As in Apache Kafka, each
 topic's partitions move from its fullest to its emptiest subscriber, topic after topic, until none moves or a limit is
-reached. An imbalance that only a chain of moves over several topics could mend may remain.
+reached. An imbalance that only a chain of moves over several topics could fix may remain.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The deadlines of a group's members: the end of the session, and of the time to revoke partitions. Pure.
 
-They are not in the log: a coordinator that loads a group gives every member a whole time-out again. Times are the
+They are not in the log: a coordinator that loads a group gives every member a full time-out again. Times are the
 clock's monotonic time in ms.
 """
 

@@ -1,4 +1,4 @@
-"""When another process may take the place of a static member that has died (KIP-345). Pure.
+"""Decides when another process may replace a static member that has died (KIP-345). Pure.
 
 In Kafka it must wait until the session of the dead member ends, and clients take the refusal for a fatal error. Here it
 may join as soon as the member is known to be dead: the connection that its heartbeats came over is closed, and the next

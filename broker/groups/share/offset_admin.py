@@ -1,4 +1,4 @@
-"""What operators do with the partitions of a share group: see its progress, reset them, and delete them.
+"""Lets operators describe, reset and delete the offsets of a share group.
 
 Changes need a group without members. Each ends the state epochs of its partitions, and tells their leaders.
 """

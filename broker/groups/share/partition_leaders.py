@@ -1,4 +1,4 @@
-"""The leaders of partitions, as the coordinator of a share group asks them: all at once, and for a limited time."""
+"""Sends a share group coordinator's requests to partition leaders, in parallel and with a timeout."""
 
 from __future__ import annotations
 

@@ -192,14 +192,14 @@ async def look_up_starts(
     settings: GroupSettings,
     clock: Clock,
 ) -> dict[TopicIdPartition, bytes | OpenStart]:
-    """Where a share group begins in partitions that it has not read: `share.auto.offset.reset`, as of the join.
+    """Finds where a share group starts in new partitions, by `share.auto.offset.reset` at the time of the join.
 
     Kafka looks that up at the first fetch and stores it with the first acknowledgement, so it skips what is written
     before these, and again after each restart. Here it is stored before the partitions are assigned. If a leader cannot
     be asked then, the time and the leader epoch of the join are stored instead, which give the offset later
     (`OpenStart`).
 
-    The first state of each partition. It takes at most `LEADER_WAIT_MS`.
+    Returns the first state of each partition. It takes at most `LEADER_WAIT_MS`.
     """
     reset, read_committed = settings.share_auto_offset_reset, settings.share_isolation_level == "read_committed"
     since_ms = max(clock.wall_ms() - offset_reset_duration_ms(reset), 0)

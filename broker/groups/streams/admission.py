@@ -1,7 +1,8 @@
-"""Whether the sender of a StreamsGroupHeartbeat may join, stay in or leave its group, and what that changes. Pure.
+"""Decides whether the sender of a StreamsGroupHeartbeat may join, stay in or leave its group, and what that changes.
+Pure.
 
 The answers are those of Apache Kafka's GroupMetadataManager, with one exception. Kafka keeps the first topology of a
-group for ever. Here a member may bring another one if the group has no other member, or only static ones that
+group forever. Here a member may bring another one if the group has no other member, or only static ones that
 have stopped.
 """
 

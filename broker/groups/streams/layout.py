@@ -125,7 +125,7 @@ def _partition_counts(topology: Topology, existing: Mapping[str, int]) -> dict[s
 
 
 def _no_wider_than_changelogs(part: Subtopology, counts: Mapping[str, int]) -> dict[str, int]:
-    """A task would wait for ever to restore a partition that a source topic, which serves as its changelog, lacks."""
+    """A task would wait forever to restore a partition that a source topic, which serves as its changelog, lacks."""
     limits = [counts[topic.name] for topic in part.changelog_topics if topic.name in part.source_topics]
     flexible = (topic.name for topic in part.repartition_source_topics if not topic.partitions)
     return {name: min(counts[name], *limits) for name in flexible} if limits else {}

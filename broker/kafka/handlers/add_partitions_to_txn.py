@@ -6,7 +6,7 @@
     5    TRANSACTION_ABORTABLE for a partition that does not
 
 Clients send versions 0 to 3, and none if they know KIP-890: then the leader of a partition adds the partition itself.
-Later versions are for the brokers of Apache Kafka; Klamm's have a gRPC service of their own.
+Later versions are for the brokers of Apache Kafka; Klamm's brokers use gRPC instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""DeleteAcls (key 31), versions 0 to 3 (2 is flexible): removes the entries that filters mean.
+"""DeleteAcls (key 31), versions 0 to 3 (2 is flexible): removes the entries that match filters.
 
 See `describe_acls.py`.
 """

@@ -1,6 +1,6 @@
-"""DescribeAcls (key 29), versions 0 to 3: the access control entries that a filter means.
+"""DescribeAcls (key 29), versions 0 to 3: the access control entries that match a filter.
 
-    1    names may be prefixes (KIP-290); version 0 sees and changes only entries with whole names
+    1    names may be prefixes (KIP-290); version 0 sees and changes only entries with literal names
     2    flexible
     3    users as resources (KIP-373)
 

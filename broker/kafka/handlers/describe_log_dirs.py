@@ -46,7 +46,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     if request.topics is not None:
         wanted = {(topic.topic, partition) for topic in request.topics for partition in topic.partitions}
     directories = context.broker.log_dirs.directories
-    # All at once, so that a log which moves meanwhile is in exactly one of them.
+    # All at once, so that a log which is being moved is in exactly one of them.
     listed = [[] if each.manager is None else _logs_in(context, each.manager) for each in directories]
     result.count(len(directories))
     for directory, logs in zip(directories, listed, strict=True):

@@ -19,7 +19,7 @@ from ..messages import NO_THROTTLE, make
 
 
 async def handle(request: Any, context: RequestContext) -> Any:
-    """Describes the groups in the order of the request. Of a group that is named twice, the last mention counts."""
+    """Describes the groups in the order of the request. If a group is named twice, its last entry is used."""
     asked = {group.group_id: group for group in request.groups}.values()
     groups = await ask_each(asked, lambda group: _group(group, context))
     return context.schema.DescribeShareGroupOffsetsResponse(throttle_time=NO_THROTTLE, groups=tuple(groups))

@@ -139,7 +139,7 @@ async def _response(
     topics += [encoded.unknown_id(wanted) for wanted in unknown_ids]
     topics += [encoded.hidden(name, None) for name in hidden]
     topics += [encoded.hidden(None, wanted) for wanted in hidden_ids]
-    return encoded.whole(_without_topics(request, context, image), topics)
+    return encoded.response(_without_topics(request, context, image), topics)
 
 
 def _refused(request: Any, context: RequestContext) -> bytes:
@@ -147,7 +147,7 @@ def _refused(request: Any, context: RequestContext) -> bytes:
     image = context.broker.image()
     encoded = _encoded_topics(request, context, image)
     topics = [encoded.refused(topic.name, topic_id(get(topic, "topic_id", None))) for topic in request.topics]
-    return encoded.whole(_without_topics(request, context, image), topics)
+    return encoded.response(_without_topics(request, context, image), topics)
 
 
 def _encoded_topics(request: Any, context: RequestContext, image: MetadataImage) -> EncodedTopics:

@@ -114,7 +114,7 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
     )
     # client case: offset-fetch-reconnect
     if result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA:
-        raise ReconnectError(f"librdkafka is to ask another coordinator for offsets: {result.error.name}")
+        raise ReconnectError(f"librdkafka must ask another coordinator for offsets: {result.error.name}")
     return _Fetched(result, names)
 
 

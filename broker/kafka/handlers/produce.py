@@ -254,7 +254,7 @@ def _validate_batch(
     if end - start < HEADER_SIZE:
         if end - start > _MAGIC_OFFSET and frame[start + _MAGIC_OFFSET] < MAGIC_V2:
             return _old_format(frame[start + _MAGIC_OFFSET])
-        return _refused(ErrorCode.INVALID_RECORD, "there must be one whole record batch per partition")
+        return _refused(ErrorCode.INVALID_RECORD, "there must be one complete record batch per partition")
     base_offset, length, _, magic, _, attributes = _BATCH_BEGIN.unpack_from(frame, start)
     if magic != MAGIC_V2:
         if 0 <= magic < MAGIC_V2:

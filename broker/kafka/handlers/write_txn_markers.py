@@ -3,7 +3,7 @@
     1    flexible
     2    the transaction version (KIP-1228)
 
-Coordinators of Apache Kafka use it; Klamm's have a gRPC service of their own. It is here for operators, who end hanging
+Coordinators of Apache Kafka use it; Klamm's use gRPC instead. It is here for operators, who end hanging
 transactions with `kafka-transactions.sh abort` (KIP-664).
 """
 

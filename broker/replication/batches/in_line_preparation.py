@@ -1,6 +1,6 @@
-"""Prepares what takes no longer than a millisecond or two: most batches.
+"""Prepares the batches that take at most a millisecond or two, which is most of them.
 
-It is a module of its own because the compiled build has it, unlike the coroutines and generators that do the rest.
+It is a module of its own because it is compiled, unlike the coroutines and generators that do the rest.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def _in_place(records: Buffer, start: int) -> tuple[bytes, int, int]:
 
     A copy of a large batch would take longer than the check of its records.
     """
-    whole = records.obj if isinstance(records, memoryview) else None
-    if isinstance(whole, bytearray):
-        return cast(bytes, whole), start + HEADER_SIZE, start + len(records)  # it can do all that the check needs
+    buffer = records.obj if isinstance(records, memoryview) else None
+    if isinstance(buffer, bytearray):
+        return cast(bytes, buffer), start + HEADER_SIZE, start + len(records)  # it can do all that the check needs
     return bytes(records), HEADER_SIZE, len(records)

@@ -1,6 +1,6 @@
-"""Whether the batches of another compacted replica may fill a damaged range (rule 41).
+"""Decides whether the batches of another compacted replica may fill a damaged range (rule 41).
 
-A piece makes two joints, and `rules/removals.py` judges each: this log's front must not need a tombstone or marker that
+`rules/removals.py` checks both ends of a piece: this log's front must not need a tombstone or marker that
 the piece has lost, and the piece must not need one that the rest of this log has lost.
 """
 

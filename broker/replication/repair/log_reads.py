@@ -1,6 +1,6 @@
-"""Has a replica find its own damage before another replica gives up its log, which may be the cure (rule 39).
+"""Scans a replica for damage before another replica discards its log, which a repair might need (rule 39).
 
-That is before a move ends (`move_checks.py`), and before a follower copies anew (`coordinated_compaction.py`).
+That is before a move ends (`move_checks.py`), and before a follower copies the log again (`coordinated_compaction.py`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A move takes replicas away only when one that stays has said that its log is whole (rule 39).
+"""A reassignment removes replicas only after one that stays has reported that its log is intact (rule 39).
 
 The controllers leave a reassignment open when all its target replicas are in sync. These see that in the metadata:
 
-    this target replica                            says that it is whole
+    this target replica                            reports that it is intact
     was added, and has copied its log in this run  at once, because it has checked every batch as it came
     was added, and its broker has restarted since  when it has read its log
     was there before, and none was added           when it has read its log

@@ -10,7 +10,7 @@ have no damage, and to no other: so the leadership cannot go round among damaged
 range was never committed and no follower has it: the new leader's log ends before it, and this one is truncated.
 
 A log with old segments (rule 41) is elected only for records that no other has. It offers its leadership in the same
-way, as soon as they are copied, and is then copied anew itself.
+way, as soon as they are copied, and is then copied again itself.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Repairs:
             await running.repair.attempt(self._peers(partition))
             if partition.log.damage.ranges and running.repair.silent and not force:
                 raise PolicyViolationError(
-                    f"there is no answer from {brokers_named(running.repair.silent)}, where the records may be whole; "
+                    f"there is no answer from {brokers_named(running.repair.silent)}, where the records may be intact; "
                     "start it, or use --force"
                 )
             peers = [peer for peer in self._peers(partition) if peer not in running.repair.silent]
@@ -227,7 +227,7 @@ class Repairs:
             is_asked = await self._hand_over(partition)
             await asyncio.sleep((_ASK_AGAIN_MS if is_asked else _RETRY_MS) / 1000)
         self._with_old_segments.remove(partition)
-        if partition.compaction.copies_anew is None and partition.closed is None:
+        if partition.compaction.recopy_reason is None and partition.closed is None:
             problems.clear(*name, ProblemKind.LOG_OUTDATED)
 
     def _may_be_replaced(self, partition: Partition) -> bool:
@@ -241,34 +241,34 @@ class Repairs:
         return presumed_id.has_old_segments
 
     async def _hand_over(self, partition: Partition) -> bool:
-        """Returns True if the controllers were asked to let a replica lead that is in sync and whole."""
+        """Returns True if the controllers were asked to let a replica lead that is in sync and intact."""
         leader, log = partition.leader, partition.log
         if leader is None:
             return False
         others = leader.state.isr.committed - {self._broker_id} - self._full_brokers()
         if not log.damage:
             others -= partition.compaction.copied_by  # they have the same old segments
-        whole = {peer for peer in sorted(others) if await self._is_whole(peer, partition)}
-        if not whole or partition.leader is not leader or not (log.damage or log.presumed_id.has_old_segments):
+        intact = {peer for peer in sorted(others) if await self._is_intact(peer, partition)}
+        if not intact or partition.leader is not leader or not (log.damage or log.presumed_id.has_old_segments):
             return False
         logger.warning(
-            "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(whole)
+            "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(intact)
         )
         # As on a full disk: this replica stays in sync, and the controllers pass over the brokers that are named.
         command = ReplicaFailedCommand(
             broker_id=self._broker_id,
             broker_epoch=self._broker_epoch(),
-            full_brokers=sorted(set(self._peers(partition)) - whole),
+            full_brokers=sorted(set(self._peers(partition)) - intact),
         )
         topic_id, number = partition.key
         command.partitions.add(topic_id=topic_id, partition=number, leader_epoch=leader.leader_epoch, disk_full=True)
         await self._submit(Command(request_id=self._random.randbytes(16), replica_failed=command))
         return True
 
-    async def _is_whole(self, peer: BrokerId, partition: Partition) -> bool:
+    async def _is_intact(self, peer: BrokerId, partition: Partition) -> bool:
         topic_id, number = partition.key
         try:
-            return (await self._ask(peer, FetchRangeRequest(topic_id=topic_id, partition=number))).is_whole
+            return (await self._ask(peer, FetchRangeRequest(topic_id=topic_id, partition=number))).is_intact
         except UnsupportedVersionError:
             return True  # an older broker hands over at once if it is not
         except NetworkError:
@@ -277,7 +277,7 @@ class Repairs:
     # -- the status
 
     def _is_target(self, partition: Partition) -> bool:
-        """True if this replica is to stay in a move that takes others away."""
+        """True if this replica stays in a reassignment that removes others."""
         found = self._image().partition(partition.topic_id_partition.topic_id, partition.key[1])
         return found is not None and bool(found.removing_replicas) and self._broker_id in found.target_replicas
 
@@ -288,7 +288,7 @@ class Repairs:
         ranges = damage.ranges
         lost = [each for each in ranges if each in damage.unrepairable]
         waiting = [each for each in ranges if each not in damage.unrepairable]
-        move = " A move of the partition waits until a replica that stays is whole." * self._is_target(partition)
+        move = " A move of the partition waits until a replica that stays is intact." * self._is_target(partition)
         if lost:
             message = f"{_described(lost)}, and {_what_is_left(name, running.repair.with_unfit_copy)}{move}"
             problems.report(
@@ -322,7 +322,7 @@ def _what_is_left(name: tuple[str, int], with_unfit_copy: set[BrokerId]) -> str:
     command = f"`klamm partitions give-up-damaged {name[0]} {name[1]}`"
     stop = "Consumers stop there. Stop the broker and put back a copy of the segment"
     if not with_unfit_copy:
-        return f"no other replica has a whole copy. {stop}, or accept the loss with {command}."
+        return f"no other replica has an intact copy. {stop}, or accept the loss with {command}."
     return (
         f"the copy on {brokers_named(with_unfit_copy)} may have records whose tombstones or transaction markers are "
         f"gone. {stop}, or take that copy all the same with {command}; deleted keys may then come back."

@@ -1,6 +1,6 @@
 """The repair of one replica: asks the others for each damaged range, piece by piece, and has the log take the pieces.
 
-Each piece may come from another replica, so a range is whole again as long as every batch in it is whole somewhere.
+Each piece may come from another replica, so a range is intact again as long as every batch in it is intact somewhere.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ...log.damage import DamagedRange
 from ...log.log_repair import LogRepair
 from ...log.repair_piece import PeerLog, Piece, checked_piece, empty_piece
 from ...log.scrub import scrub_log
-from ..coordinated_compaction import CopyAnew
+from ..coordinated_compaction import RecopyReason
 from ..problems import ProblemKind
 from .compacted_piece import fits_removals
 
@@ -45,7 +45,7 @@ class ReplicaRepair:
         self._ask = ask
         self.silent: set[BrokerId] = set()  # have not answered in the last attempt
         self.with_unfit_copy: set[BrokerId] = set()  # have a range that was lacked in the last attempt (rule 41)
-        self._unfit: dict[BrokerId, bool] = {}  # their batches do not fit into the last range; True if they are whole
+        self._unfit: dict[BrokerId, bool] = {}  # their batches do not fit into the last range; True if they are intact
         self._others_from = NONE_ID  # the lowest offset after a missing one that a peer has offered
 
     async def attempt(self, peers: Sequence[BrokerId], *, gives_up: bool = False) -> list[tuple[int, int]]:
@@ -63,13 +63,13 @@ class ReplicaRepair:
             damaged = self._examined(found)
             if damaged is not None:
                 rest = await self._repair(damaged, peers, given_up if gives_up else None)
-                whole = {peer for peer, is_whole in self._unfit.items() if is_whole}
+                intact = {peer for peer, is_intact in self._unfit.items() if is_intact}
                 if (leader := self._partition.leader) is not None:
-                    whole &= leader.state.isr.committed  # no other replica can take over
-                if rest is not None and self._partition.leader_id in whole:
-                    self._partition.compaction.copy_anew(CopyAnew.UNFIT_REPAIR)
+                    intact &= leader.state.isr.committed  # no other replica can take over
+                if rest is not None and self._partition.leader_id in intact:
+                    self._partition.compaction.recopy(RecopyReason.UNFIT_REPAIR)
                     self._partition.fetch_again()
-                elif rest is not None and not self.silent and not whole:  # a leader hands over first
+                elif rest is not None and not self.silent and not intact:  # a leader hands over first
                     lacked.add(rest)
                     with_unfit_copy.update(self._unfit)
             offset = found.end_offset
@@ -145,7 +145,7 @@ class ReplicaRepair:
             if takes_any or await fits_removals(self._log, damaged, piece):
                 sources.add(peer)
                 return piece
-            self._unfit[peer] = piece.peer.is_whole
+            self._unfit[peer] = piece.peer.is_intact
         return None
 
     async def _fetch(self, peer: BrokerId, offset: int, end_offset: int) -> Piece | None:
@@ -181,7 +181,7 @@ class ReplicaRepair:
             response.cleaned_by,
             response.cleaned_by_epoch,
             response.removed_below,
-            response.is_whole,
+            response.is_intact,
         )
         try:
             is_log_start = offset == log.log_start_offset
@@ -193,7 +193,7 @@ class ReplicaRepair:
             return None
 
     def _anchor(self, offset: int) -> int:
-        """Where the histories are compared: at the first whole batch from `offset` on, or else at the last record. An
+        """Where the histories are compared: at the first intact batch from `offset` on, or else at the last record. An
         epoch cache that was rebuilt from the batches knows nothing of damaged ones.
         """
         last = self._log.log_end_offset - 1

@@ -1,6 +1,6 @@
-"""What a replica sends to another one that repairs a damaged range. Leader or follower, in sync or not: any may help.
+"""Serves batches to a replica that repairs a damaged range. Any replica may do so, even one that is out of sync.
 
-It sends the batches that it has whole, and its reads check them as all reads do. Whether they belong to the history of
+It sends the batches that are intact, and its reads check them as all reads do. Whether they belong to the history of
 the other replica is decided there (`log/repair_piece.py`).
 """
 
@@ -22,7 +22,7 @@ RESPONSE_BYTES_MAX: Final = 4 << 20
 
 
 def serve_range(partition: Partition | None, request: FetchRangeRequest) -> FetchRangeResponse:
-    """Returns whole batches from the requested offset on. Without an error, no records mean that this replica lacks
+    """Returns complete batches from the requested offset on. Without an error, no records mean that this replica lacks
     that offset.
     """
     if partition is None or partition.closed is not None or partition.log.closed:
@@ -45,7 +45,7 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
         response.removed_below = log.removal_marks.removed_below
         response.cleaned_by = min(max(log.cleaned_to, log.cleaned_by), log.log_end_offset)
         response.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(response.cleaned_by - 1) or 0
-    response.is_whole = not log.damage and log.failure is None
+    response.is_intact = not log.damage and log.failure is None
     return response
 
 

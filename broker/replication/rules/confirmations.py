@@ -1,12 +1,12 @@
-"""Finds out whether a leadership is still one, by asking those who could have taken it over (as Raft's read index).
+"""Confirms that a leader still leads, by asking the replicas that could have replaced it (like Raft's read index).
 
-A leader that is cut off, or was stopped for a while, does not know that another leads in its place. What it acks is
-safe all the same, for that takes the others; but what it merely tells may be out of date. So before it tells what must
-not be, it begins a round. The number of the round goes to the followers with the next answer of their streams, and
-comes back with the positions that they send then. Once all of `LeaderState.possible_successors` have sent it back, in
-the leader's own epoch, no other leader had begun when the round did.
+A leader that is cut off, or was stopped for a while, does not know that it has been replaced. Its acknowledgements are
+still safe, because they need the followers, but its answers to reads may be out of date. So before it gives an answer
+that must be current, it begins a round. The number of the round goes to the followers with the next answer of their
+streams, and comes back with the positions that they send then. Once all of `LeaderState.possible_successors` have sent
+it back, in the leader's own epoch, no other leader had begun when the round did.
 
-Rounds are numbered within one leadership, so a number is never of an earlier one. Pure.
+Rounds are numbered within one leadership, so a number never belongs to an earlier one. Pure.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ class Confirmations:
         return bool(self._waiting)
 
     def wanted_from(self, broker_id: BrokerId) -> int:
-        """The round that this follower is to send back; 0 if it has sent the last. That somebody waits no longer
-        changes nothing: a follower that owes an answer does not count as in sync for ever."""
+        """The round that this follower must send back; 0 if it has sent the last. That somebody waits no longer
+        changes nothing: a follower that owes an answer does not count as in sync forever."""
         return self._round if self._confirmed_rounds.get(broker_id, 0) < self._round else 0
 
     def begin(self, done: Done) -> None:
@@ -48,7 +48,7 @@ class Confirmations:
         self._waiting[done] = self._round
 
     def forget(self, done: Done) -> None:
-        """Whoever began with this waits no longer."""
+        """Call it when the request that began this round has stopped waiting."""
         self._waiting.pop(done, None)
 
     def follower_confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:

@@ -1,4 +1,4 @@
-"""The follower of one partition, as a core: what the leader answered in, what to do with the local log out.
+"""The rules for the follower of one partition: they turn the leader's response into an action on the local log.
 
 A follower truncates at the point where epochs diverge and nowhere else, never to a high watermark (rule 12; KIP-101,
 KIP-279, KIP-320). The leader names the largest epoch it has that is not above ours, and that epoch's end. If we hold
@@ -199,7 +199,7 @@ class Standing:
     must_keep: bool = False  # the controllers have not compared its log, so its high watermark may say too little
     was_disputed: bool = False  # it has refused to delete these records before
     controllers_decide: bool = True  # False: with this metadata.version, no unclean election is marked as such
-    keeps_copy: bool = False  # it copies anew for its own reasons (rule 41), and its log was once complete
+    keeps_copy: bool = False  # it copies the log again for its own reasons (rule 41), and its log was once complete
     set_aside: range = range(0)  # offsets of which a copy is on disk
 
 

@@ -151,7 +151,7 @@ class LeaderState:
 
     @property
     def possible_successors(self) -> frozenset[BrokerId]:
-        """Whoever the controllers may have made leader of a later epoch without this one's knowing.
+        """The replicas that the controllers may have elected in a later epoch without this leader's knowledge.
 
         That is a member of the maximal ISR; under min.insync.replicas it may be any replica, for who is eligible then
         (KIP-966) a leader does not know. Elections that are called unclean are not counted.

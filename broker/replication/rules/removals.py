@@ -1,4 +1,4 @@
-"""Whether records of two compacted replicas may be joined in one log (rule 41). Pure.
+"""Decides whether records of two compacted replicas may be joined in one log (rule 41). Pure.
 
 Each replica is consistent in itself: a record goes before the tombstone that deletes it, and a batch before the marker
 of its transaction. A log that has its front from one replica and its rest from another is not, if the first still had

@@ -1,4 +1,4 @@
-"""How much a broker copies of throttled partitions: one quota for what it sends as a leader, one for what it follows.
+"""Limits the replication of throttled partitions, with one quota for a broker's leaders and one for its followers.
 
 The rate is that of KIP-73. All that is copied of a throttled partition counts, but only replicas that are not in sync
 wait. Pure.

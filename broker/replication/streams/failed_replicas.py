@@ -34,7 +34,7 @@ class MissingReplica(NamedTuple):
     key: PartitionKey
     leader_epoch: LeaderEpoch
     is_offline: bool = False  # its log may be in a directory that has failed or is missing
-    is_lost: bool = False  # its disk is gone, and it is to begin with an empty log (rule 46)
+    is_lost: bool = False  # its disk is gone, and it must begin with an empty log (rule 46)
     even_if_last: bool = False  # the operator says so
 
     def __str__(self) -> str:

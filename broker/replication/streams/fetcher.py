@@ -143,7 +143,7 @@ class ReplicaFetcher:
             await stream.connected()
             self.is_connected = True
             self._lost_leaders.reached(self.leader_id)
-            # A new stream begins with every partition and the whole credit.
+            # A new stream begins with every partition and the full credit.
             keys = tuple(self._session.partitions)
             self._marked = dict.fromkeys(keys[REQUEST_PARTITIONS_MAX:])
             self._credit_bytes = 0

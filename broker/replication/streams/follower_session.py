@@ -161,8 +161,8 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     position.confirmed_round = partition.confirmed_round
     if log.offset_gaps.allowed:
         position.clean_below = log.clean_below
-    if partition.compaction.copies_anew is not None:
-        position.copies_anew = True
+    if partition.compaction.recopy_reason is not None:
+        position.is_recopying = True
     # An electable replica holds every committed record; see `Partition.apply_leader_response`.
     if last_epoch is not None and log.cleaned_by > log.log_end_offset and not partition.electable:
         position.cleaned_by, position.cleaned_by_epoch = log.cleaned_by, log.cleaned_by_epoch

@@ -1,7 +1,7 @@
 """Decides whether a message to a follower waits for more batches, like a database's group commit.
 
 Most producers have five requests of 16 KB batches in flight, and send the next ones when these are acknowledged. If the
-first of those went out at once, the rest would follow in a second message, for ever. A message and its answer cost the
+first of those went out at once, the rest would follow in a second message, forever. A message and its answer cost the
 brokers more than all of these batches do. So after a message with several batches of one partition, the next one waits
 for about as many.
 

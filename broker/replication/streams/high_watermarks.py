@@ -1,4 +1,4 @@
-"""Asks other brokers how far the partitions are that they lead."""
+"""Asks other brokers for the high watermarks of the partitions that they lead."""
 
 from __future__ import annotations
 

@@ -80,7 +80,7 @@ class Position(Value):
         confirmed_round: int = 0,
         throttled: bool = False,
         clean_below: int = 0,
-        copies_anew: bool = False,
+        is_recopying: bool = False,
         has_lost_start: bool = False,
         log_start_only: bool = False,
     ) -> None:
@@ -94,13 +94,13 @@ class Position(Value):
         self.confirmed_round: Final = confirmed_round
         self.throttled: Final = throttled
         self.clean_below: Final = clean_below
-        self.copies_anew: Final = copies_anew
+        self.is_recopying: Final = is_recopying
         self.has_lost_start: Final = has_lost_start
         self.log_start_only: Final = log_start_only
 
 
 class _State(Enum):
-    """What there is to send to a position."""
+    """What the leader has to send for a position."""
 
     READY = auto()
     HIGH_WATERMARK = auto()
@@ -193,7 +193,7 @@ class LeaderSession:
             asked.confirmed_round,
             asked.throttled,
             asked.clean_below,
-            asked.copies_anew,
+            asked.is_recopying,
             asked.has_lost_start,
         )
         self._positions[key] = position
@@ -212,12 +212,12 @@ class LeaderSession:
         if self.broker_id not in leader.state.followers:
             self._ahead[key] = None
             return
-        if position.copies_anew or position.fetch_offset <= partition.log.log_start_offset:
+        if position.is_recopying or position.fetch_offset <= partition.log.log_start_offset:
             partition.compaction.copied_by.add(self.broker_id)
-        if position.copies_anew or _error_or_divergence(partition, position, self.broker_id) is not None:
-            partition.compaction.follower_reported(self.broker_id, 0, copies_anew=position.copies_anew)
+        if position.is_recopying or _error_or_divergence(partition, position, self.broker_id) is not None:
+            partition.compaction.follower_reported(self.broker_id, 0, is_recopying=position.is_recopying)
             self._ready[key] = None
-            if position.copies_anew:  # as if it had lost its log, so that its last position does not count
+            if position.is_recopying:  # as if it had lost its log, so that its last position does not count
                 leader.follower_fetched(self.broker_id, self.broker_epoch, Offset(0), now_ms)
             return
         partition.compaction.follower_reported(self.broker_id, min(position.clean_below, position.fetch_offset))
@@ -404,7 +404,7 @@ class LeaderSession:
         key, leader = partition.key, self._leader_for(partition, position)
         if (
             leader is None
-            or position.copies_anew
+            or position.is_recopying
             or self._owes_a_response(key, leader)
             or partition.log.log_start_offset > position.log_start_offset
             or _error_or_divergence(partition, position, self.broker_id) is not None
@@ -463,7 +463,7 @@ class LeaderSession:
             data.error_code = found
             return b""
         if found is not None and _is_damaged_at(partition, found.end_offset):
-            # Where an epoch ends may be a guess there, and the follower may have the only whole copy (rule 39). It
+            # Where an epoch ends may be a guess there, and the follower may have the only intact copy (rule 39). It
             # could not copy anything before the repair anyway.
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return b""
@@ -471,8 +471,8 @@ class LeaderSession:
             data.diverging_epoch.CopyFrom(found)
             data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
             return b""
-        if position.copies_anew:
-            partition.compaction.answer_copy_anew(data, self.broker_id, position.fetch_offset)
+        if position.is_recopying:
+            partition.compaction.answer_recopy(data, self.broker_id, position.fetch_offset)
             return b""
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)

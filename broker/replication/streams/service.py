@@ -169,7 +169,7 @@ class ReplicationStreams:
             logger.info("replica_stream_closed follower=%d broker_epoch=%d", broker_id, broker_epoch)
 
     async def _receive(self, open_stream: _OpenStream, session: LeaderSession) -> None:
-        """Ends only with the follower. Once the stream is to end, the sender must have the time to say why."""
+        """Ends only with the follower. When the leader ends the stream, the sender needs time to say why."""
         while (request := await open_stream.stream.read()) is not None:
             if open_stream.ended is None:
                 self._take(open_stream, session, request)

@@ -1,4 +1,4 @@
-"""How a follower reaches leaders: the seam that tests and the simulation stand in for, and gRPC behind it."""
+"""The interface through which a follower reaches leaders, and its gRPC implementation. Tests replace it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which producers may begin to write in a transaction, in one partition that this broker leads (KIP-890).
+"""Tracks which producers may begin to write in a transaction, in one partition that this broker leads (KIP-890).
 
 A guard stands for the question whether the partition belongs to a producer's transaction, and then for the answer:
 
@@ -109,7 +109,7 @@ class TransactionGuards:
         return self._standing.get(guard.writer.producer_id) is guard
 
     def coordinator_epoch(self, producer_id: ProducerId) -> LeaderEpoch:
-        """Of the producer's last marker in this partition; -1 if none is known."""
+        """The coordinator epoch of the producer's last marker in this partition; -1 if none is known."""
         known = self._log.producer_states.get(producer_id)
         return LeaderEpoch(-1 if known is None else known.coordinator_epoch)
 

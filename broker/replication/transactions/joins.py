@@ -20,7 +20,7 @@ from .verification import TransactionVerifier, TransactionWriter, VerificationRe
 logger = logging.getLogger(__name__)
 
 RESPONSE_TIMEOUT_SECONDS: Final = 10.0
-"""The checker has its own, shorter time-outs. This one keeps a batch from waiting for ever."""
+"""The checker has its own, shorter time-outs. This one keeps a batch from waiting forever."""
 
 
 class Join(NamedTuple):

@@ -73,9 +73,11 @@ class VerificationRequest(NamedTuple):
     adds: bool  # add those that do not, and begin a transaction if none is open
     topic_ids: Sequence[TopicId | None] = ()  # one for each partition, or none at all; None: not known
     coordinator_epoch: LeaderEpoch | None = None
-    """Of the last marker of this producer in these partitions; -1: there is none. With it, a coordinator that has been
-    replaced without knowing it can say yes without harm: if its successor has ended the transaction here, that marker
-    has a higher epoch, or it comes after the question and lets the guard fall. None: not known."""
+    """The coordinator epoch of the producer's last marker in these partitions; -1: there is none. With it, a
+    coordinator that has been replaced without knowing it can say yes without harm: if its successor has ended the
+    transaction here, that marker has a higher epoch, or it comes after the question and lets the guard fall. None: not
+    known.
+    """
 
 
 class AddedPartition(NamedTuple):

@@ -1,4 +1,4 @@
-"""Looks up the credentials of users in the metadata, and hides who has none."""
+"""Looks up the credentials of users in the metadata, without revealing which users exist."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Credentials:
         return self.find(user, ScramMechanism.SCRAM_SHA_512) or self.find(user, ScramMechanism.SCRAM_SHA_256)
 
     def pretended(self, user: str, mechanism: ScramMechanism) -> ScramCredential:
-        """For a user that does not exist: always the same salt, on every broker, and keys that no password has."""
+        """A fake credential for an unknown user. Its salt is the same on every broker, and no password matches."""
         secret = self._image().secret
         about = f"{mechanism.sasl_name}\0{user}".encode()
         number = int.from_bytes(hmac.digest(secret, b"salt\0" + about, "sha256")) >> (256 - SALT_BITS)

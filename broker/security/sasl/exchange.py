@@ -1,4 +1,4 @@
-"""What all mechanisms have in common: tokens go in, tokens come out, until somebody has logged in."""
+"""The interface of all SASL mechanisms: they exchange tokens with the client until it has logged in."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class LoginPostponedError(LoginError):
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who has logged in."""
+    """The result of a successful login."""
 
     user: str
     lifetime_ms: int | None = None  # how long the proof is valid; None: without an end

@@ -1,4 +1,4 @@
-"""The public keys of those who issue tokens (JWKS, RFC 7517), read from their server now and then.
+"""Fetches the public keys of a token issuer (JWKS, RFC 7517), and refreshes them from time to time.
 
 The address is in the broker's file. Nobody can set it over the network (CVE-2025-27817).
 """

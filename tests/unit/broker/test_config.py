@@ -162,7 +162,7 @@ def test_a_broker_among_other_machines_names_its_own_address(tmp_path: Path) -> 
     assert load(tmp_path, REMOTE + behind).advertised == ("proxy", 9192)
 
 
-def test_who_says_so_may_advertise_a_loopback_address(tmp_path: Path) -> None:
+def test_an_operator_who_says_so_may_advertise_a_loopback_address(tmp_path: Path) -> None:
     """For example, a container whose port is published on the machine of its clients."""
     published = "listeners=GRPC://0.0.0.0:9192,KAFKA://0.0.0.0:9092\n"
     advertised_line = "advertised.listeners=GRPC://broker-1:9192,KAFKA://localhost:9092\n"

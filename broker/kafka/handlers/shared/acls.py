@@ -1,4 +1,4 @@
-"""Between Kafka's fields of access control entries and filters, and the messages that controllers take."""
+"""Converts between Kafka's fields of access control entries and filters, and the messages that controllers take."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests by which clients react to the crash of a broker."""
+"""Delays requests that may follow the crash of another broker, until this one has noticed the crash too."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 from ...context import RequestContext
 
 NEW_CONNECTION_MS: Final = 250
-"""In this time, a client that has just connected asks for the first time: not because it has lost somebody."""
+"""A request this soon after connecting is a client's first one, and no sign of a crash."""
 
 
 async def wait_for_failure_detection(context: RequestContext) -> None:

@@ -179,7 +179,7 @@ class EncodedTopics:
             await time_slice.pause()
         return encoded
 
-    def whole(self, result: Any, topics: Iterable[bytes]) -> bytes:
+    def response(self, result: Any, topics: Iterable[bytes]) -> bytes:
         """Encodes kio's `answer`, which has no topics, and inserts the encoded `topics`."""
         buffer = io.BytesIO()
         response_writer("metadata", self._version)(buffer, result)

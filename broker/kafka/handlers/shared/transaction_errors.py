@@ -1,4 +1,4 @@
-"""Errors about transactions, in words that the client knows."""
+"""Translates transaction errors into codes that the client's version and library can handle."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class World:
     join = sync = commit_offsets = _ask
 
 
-def test_who_loses_the_right_while_the_group_rebalances_learns_nothing_about_it() -> None:
+def test_a_member_that_loses_the_right_while_the_group_rebalances_learns_nothing_about_it() -> None:
     async def main() -> None:
         joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
         for call, request, result in (

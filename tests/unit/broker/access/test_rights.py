@@ -53,7 +53,7 @@ def test_rule_29_a_right_to_write_counts_from_the_next_request_on_and_not_longer
     run(tmp_path, test)
 
 
-def test_who_may_write_is_told_to_try_again_while_the_broker_does_not_know_the_topic(tmp_path: Path) -> None:
+def test_a_client_that_may_write_is_told_to_try_again_while_the_broker_does_not_know_the_topic(tmp_path: Path) -> None:
     """Producers give up after an error about rights. After UNKNOWN_TOPIC_ID they ask for metadata, and try again."""
 
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
@@ -153,7 +153,7 @@ def test_a_client_id_proves_nothing(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-def test_who_deletes_records_is_in_the_audit_trail(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_that_deletes_records_is_in_the_audit_trail(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         await add(broker, entry(Operation.DELETE, ResourceType.TOPIC, "*"))
         topics = [{"name": name, "partitions": [{}]} for name in ("t", "missing")]

@@ -264,7 +264,7 @@ def test_a_topic_made_while_the_log_is_suspended_is_assigned_once_it_is_back() -
     run(scenario)
 
 
-def test_who_asks_for_its_assignment_while_the_group_is_loaded_joins_again() -> None:
+def test_a_member_that_asks_for_its_assignment_while_the_group_is_loaded_joins_again() -> None:
     """Consumers treat COORDINATOR_LOAD_IN_PROGRESS as a failure here."""
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:

@@ -183,7 +183,7 @@ def test_members_of_the_classic_protocol_are_removed_when_they_fall_silent() -> 
 
 
 @pytest.mark.parametrize("joins_again", [False, True])
-def test_who_only_sends_heartbeats_is_removed_after_its_rebalance_time_out(joins_again: bool) -> None:
+def test_a_member_that_only_sends_heartbeats_is_removed_after_its_rebalance_time_out(joins_again: bool) -> None:
     """It is told to join again, or it has joined and never asks for its assignment."""
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
@@ -295,7 +295,7 @@ def test_a_member_commits_what_it_read_before_it_leaves_the_old_group() -> None:
     run(scenario)
 
 
-def test_who_waits_for_a_place_that_the_other_protocol_takes_must_ask_again() -> None:
+def test_a_member_that_waits_for_a_place_that_the_other_protocol_takes_must_ask_again() -> None:
     """Two processes with the instance id of a killed one: the first waits until it is known to be dead."""
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
@@ -312,7 +312,7 @@ def test_who_waits_for_a_place_that_the_other_protocol_takes_must_ask_again() ->
     run(scenario)
 
 
-def test_who_was_away_during_the_downgrade_joins_again() -> None:
+def test_a_member_that_was_away_during_the_downgrade_joins_again() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         *clients, consumer = await started(under_test, ClassicClient, ConsumerClient)
         await consumer.kill()

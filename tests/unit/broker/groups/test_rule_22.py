@@ -36,7 +36,7 @@ def test_rule_22_a_generation_has_one_assignment_whatever_its_leader_says_later(
     shell = Shell()
     leader, follower = completing(shell)
     shell.sync(sync(leader, {leader.member_id: b"0", follower.member_id: b"1"}))
-    assert shell.join(join(leader.member_id)).response.members, "its answer was lost, and it decides anew"
+    assert shell.join(join(leader.member_id)).response.members, "its answer was lost, and it decides again"
     mine = shell.sync(sync(leader, {leader.member_id: b"1", follower.member_id: b"0"}))
     theirs = shell.sync(sync(follower))
     shell.commit()

@@ -383,7 +383,7 @@ def test_idle_connections_are_closed_and_busy_ones_are_not() -> None:
         run(test, connections_idle_ms_max=200)
 
 
-def test_who_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_that_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     begun = []
 
     def large(request: Any, context: Any) -> Any:
@@ -447,7 +447,7 @@ def test_an_answer_that_comes_while_others_are_not_read_counts_too(monkeypatch: 
         run(test)
 
 
-def test_of_many_who_do_not_read_those_go_who_have_read_nothing_for_longest() -> None:
+def test_the_clients_that_have_read_nothing_for_longest_are_closed_first() -> None:
     def large(request: Any, context: Any) -> Any:
         return b"\0" * 1_000_000
 
@@ -528,7 +528,7 @@ def test_one_who_stalls_while_others_wait_is_closed(monkeypatch: pytest.MonkeyPa
     run(test, queued_request_bytes_max=500_000, connections_idle_ms_max=1000)
 
 
-def test_who_waits_while_begun_requests_hold_the_memory_is_not_closed() -> None:
+def test_a_client_that_waits_while_begun_requests_hold_the_memory_is_not_closed() -> None:
     go_on = asyncio.Event()
 
     async def waits(request: Any, context: Any) -> Any:
@@ -576,7 +576,7 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
             for client in busy:
                 client.send_bytes(struct.pack(">i", len(frame)) + frame)
             # They are let through one at a time, up to twice the limit.
-            await soon(lambda: listener.limits._whole_bytes > 1_000_000)
+            await soon(lambda: listener.limits._complete_bytes > 1_000_000)
             assert listener.limits.full and len(listener.limits._unfinished) == 2
             for client in (innocent, innocent, await stack.enter_async_context(served.client())):
                 await client.call("api_versions", 0)

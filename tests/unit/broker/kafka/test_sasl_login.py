@@ -522,7 +522,7 @@ def test_little_is_read_at_once_before_the_login() -> None:
     run(test)
 
 
-def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_whole_request(
+def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_request(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def test(served: Serving) -> None:

@@ -156,7 +156,7 @@ def test_a_certificate_needs_no_name_if_the_client_logs_in(authority: Certificat
     run(test, ListenerSecurity(tls_of(authority, ssl.CERT_REQUIRED), sasl=SaslConfig(), principal_rules=rules))
 
 
-def test_who_must_show_a_certificate_gets_nowhere_without_one(authority: CertificateAuthority) -> None:
+def test_a_client_that_must_show_a_certificate_gets_nowhere_without_one(authority: CertificateAuthority) -> None:
     other = CertificateAuthority.create("Other CA", time.time())
 
     async def test(served: Serving) -> None:

@@ -41,7 +41,7 @@ def run(test: Callable[[Controllers], Awaitable[None]]) -> None:
     run_virtual(main)
 
 
-def test_who_asks_for_the_same_topics_waits_for_the_same_command() -> None:
+def test_a_request_that_asks_for_the_same_topics_waits_for_the_same_command() -> None:
     async def test(controllers: Controllers) -> None:
         waits = await asyncio.gather(
             controllers.waited("a", "b"), controllers.waited("b"), controllers.waited("c", "a"), controllers.waited("c")

@@ -187,7 +187,7 @@ def test_a_registration_that_is_refused_for_good_raises(code: ErrorCode, error: 
 
 
 @pytest.mark.parametrize("code", [ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED])
-def test_rule_11_a_refused_epoch_is_replaced_by_registering_the_same_incarnation_anew(code: ErrorCode) -> None:
+def test_rule_11_a_refused_epoch_is_replaced_by_registering_the_same_incarnation_again(code: ErrorCode) -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.on_command, quorum.on_heartbeat = quorum.register, quorum.unfence_caught_up

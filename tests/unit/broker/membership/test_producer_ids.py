@@ -27,7 +27,7 @@ class Controllers:
 
 
 @pytest.mark.parametrize("refusal", [ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED])
-def test_a_broker_that_is_registered_anew_asks_for_patience(refusal: ErrorCode) -> None:
+def test_a_broker_that_is_registered_again_asks_for_patience(refusal: ErrorCode) -> None:
     async def main() -> None:
         ids = ProducerIds(BrokerId(1), lambda: BrokerEpoch(7), Controllers(refusal))
         with pytest.raises(KafkaError) as caught:

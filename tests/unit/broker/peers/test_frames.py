@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from klamm.broker.peers.frames import FRAME_BYTES, frames_of, read_messages
 
 
-def test_messages_of_every_size_arrive_whole_and_in_order() -> None:
+def test_messages_of_every_size_arrive_intact_and_in_order() -> None:
     sizes = (1, 0, FRAME_BYTES, 5, 2 * FRAME_BYTES, 3 * FRAME_BYTES + 1, 7)
     messages = [bytes([number]) * size for number, size in enumerate(sizes)]
     frames = list(frames_of(messages))

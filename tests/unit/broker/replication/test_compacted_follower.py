@@ -65,7 +65,7 @@ def response(partition: Partition, **fields: Any) -> ReplicaPartitionData:
 
 
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_anew(restart: bool) -> None:
+def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart: bool) -> None:
     disk, leader = CleanedDisk(), CleanedDisk()
     for log in (disk.log, leader.log):
         append_keyed(log, (b"careful", b"acked long ago"))
@@ -139,7 +139,7 @@ def test_rule_3_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_res
 
 
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_rule_3_who_has_not_copied_yet_what_its_missing_records_went_for_copies_anew_after_an_unclean_election(
+def test_rule_3_a_follower_that_lacks_the_replacing_records_copies_again_after_an_unclean_election(
     restart: bool,
 ) -> None:
     """A replica that is still copying lacks a record that a newer one replaced. The next leader has lost
@@ -192,7 +192,7 @@ def test_rule_3_an_old_leader_with_a_long_tail_of_its_own_does_not_pass_for_one_
     assert table(disk.log)[b"careful"] == b"acked long ago"
 
 
-def test_who_has_not_copied_yet_what_its_missing_records_went_for_goes_on_after_a_clean_election() -> None:
+def test_a_follower_that_has_not_copied_yet_what_its_missing_records_went_for_goes_on_after_a_clean_election() -> None:
     first, disk = CleanedDisk(), CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index * 20))
@@ -236,7 +236,7 @@ def test_kip_320_a_consumer_is_not_sent_back_to_where_compaction_has_left_nothin
     assert diverging(21, 1) == (0, 10)
 
 
-def test_who_copies_a_log_that_grows_waits_for_the_disk_only_where_its_leader_has_cleaned(
+def test_a_follower_that_copies_a_log_that_grows_waits_for_the_disk_only_where_its_leader_has_cleaned(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each chunk comes with a new high watermark, and each lacks records."""
@@ -277,7 +277,7 @@ def leader_of(disk: CleanedDisk, epoch: int) -> Partition:
 
 @pytest.mark.parametrize("elections", [0, 1], ids=["at once", "after a clean election"])
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_rule_12_who_joined_when_all_was_deleted_is_found_to_lack_what_an_unclean_leader_has_written_since(
+def test_rule_12_a_follower_that_joined_when_all_was_deleted_lacks_what_an_unclean_leader_wrote(
     restart: bool, elections: int
 ) -> None:
     disk, first, second, behind = (CleanedDisk() for _ in range(4))

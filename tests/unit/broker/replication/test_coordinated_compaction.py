@@ -146,7 +146,7 @@ def test_rule_41_tombstones_and_markers_wait_for_a_replica_that_is_away(
         assert (story.has_ending(1), story.has_ending(2)) == (False, False)
 
     told(form, test)
-    assert "copies_anew" not in caplog.text
+    assert "recopy_started" not in caplog.text
 
 
 def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> None:
@@ -168,7 +168,7 @@ def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> N
     [("deleted key", None), ("aborted record", b"1 0\ncrc32c 00000000\n"), ("open transaction", b"")],
     ids=["deleted key", "aborted record, damaged marks", "open transaction, no marks"],
 )
-def test_rule_41_an_old_copy_of_a_folder_is_copied_anew(form: str, marks: bytes | None) -> None:
+def test_rule_41_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes | None) -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await story.broker(3).stop()
@@ -243,7 +243,7 @@ def test_rule_41_a_new_replica_goes_on_copying_from_the_next_leader(
         )
 
     told("deleted key", test)
-    assert "copies_anew" not in caplog.text
+    assert "recopy_started" not in caplog.text
 
 
 async def with_one_behind(story: Story, number: int) -> None:

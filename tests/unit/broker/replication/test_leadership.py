@@ -43,7 +43,7 @@ def new_leader(cluster: ReplicaWorld) -> int:
     return 2 if led(cluster, 2) else 3
 
 
-def test_rule_15_a_deposed_leader_does_not_have_a_reader_begin_anew() -> None:
+def test_rule_15_a_deposed_leader_does_not_have_a_reader_begin_again() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await deposed(cluster)
         await produce(cluster, new_leader(cluster), b"b", b"c")
@@ -133,7 +133,7 @@ def test_if_nobody_answers_it_is_not_known() -> None:
     simulated(test)
 
 
-def test_who_is_alone_in_sync_needs_nobody() -> None:
+def test_a_leader_that_is_alone_in_sync_needs_nobody() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,))
         assert (await fetch(cluster, 1, 5)).error is ErrorCode.OFFSET_OUT_OF_RANGE
@@ -142,7 +142,7 @@ def test_who_is_alone_in_sync_needs_nobody() -> None:
     simulated(test)
 
 
-def test_who_is_alone_in_sync_and_out_of_touch_sends_nobody_back() -> None:
+def test_a_leader_that_is_alone_in_sync_and_out_of_touch_sends_nobody_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,))
         await produce(cluster, 1, b"a")

@@ -219,7 +219,7 @@ def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") ->
 @pytest.mark.parametrize("within", ["/", "/t-0/"])  # the checkpoints of the data folder are lost too, or not
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])
-def test_rule_40_segments_of_another_partition_give_way_to_a_whole_replica(
+def test_rule_40_segments_of_another_partition_give_way_to_an_intact_replica(
     starts: tuple[int, ...], count: int, within: str
 ) -> None:
     """Only their folder's name says whose they are, and here it is wrong. They are shorter, as long, or longer."""

@@ -15,7 +15,7 @@ from klamm.proto.identifiers import Offset
 from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
-def test_rule_27_a_log_that_begins_within_a_batch_is_whole_though_that_could_not_be_written() -> None:
+def test_rule_27_a_log_that_begins_within_a_batch_is_intact_though_that_could_not_be_written() -> None:
     """After DeleteRecords a leader's log begins at 55, in its batch of 50 to 59."""
     disk = CleanedDisk()
     partition = follower_of(disk, 1)
@@ -41,7 +41,7 @@ def test_rule_27_a_log_that_begins_within_a_batch_is_whole_though_that_could_not
     assert [record.offset for record in records(disk.log)] == [55, 56, 57, 58, 59]
 
 
-def test_a_log_that_could_not_begin_anew_for_its_first_batch_is_emptied_when_it_is_to_follow_again() -> None:
+def test_a_log_that_could_not_begin_again_for_its_first_batch_is_emptied_when_it_must_follow_again() -> None:
     disk = CleanedDisk()
     partition = follower_of(disk, 1)
     batch = bytes(record_batch([b"value"] * 10, base_offset=50, leader_epoch=1))

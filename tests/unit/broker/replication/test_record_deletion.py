@@ -91,7 +91,7 @@ def test_what_is_not_committed_cannot_be_deleted(offset: int) -> None:
     simulated(test)
 
 
-def test_who_does_not_lead_a_compacted_topic_and_an_internal_one_are_refused() -> None:
+def test_a_follower_a_compacted_topic_and_an_internal_topic_are_refused() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic_with_records(cluster, 1)
         await topic_with_records(cluster, 1, "c", cleanup_policy="compact")

@@ -44,7 +44,7 @@ class Waiting:
 
 
 @pytest.mark.parametrize(("refused", "behind"), [(1, 2), (5, 100), (LAST, 0), (LAST - 1, 3)])
-def test_who_is_behind_overtakes_until_the_refused_one_has_come(refused: int, behind: int) -> None:
+def test_a_later_batch_counts_as_overtaking_until_the_refused_one_has_come(refused: int, behind: int) -> None:
     waiting = Waiting()
     waiting.append(refused - 1)
     waiting.refuse(refused)
@@ -116,7 +116,7 @@ def test_no_more_are_held_than_so_many() -> None:
     assert waiting.overtakes(1, producer_id=1)
 
 
-def test_who_never_comes_again_is_forgotten_when_others_come() -> None:
+def test_a_producer_that_never_comes_again_is_forgotten_when_others_come() -> None:
     waiting = Waiting()
     waiting.refuse(0, producer_id=8)
     waiting.refuse(0, producer_id=9, now_ms=1)
@@ -126,7 +126,7 @@ def test_who_never_comes_again_is_forgotten_when_others_come() -> None:
     assert not waiting.batches
 
 
-def test_a_batch_that_comes_too_early_is_to_come_again_once_under_each_leader() -> None:
+def test_a_batch_that_comes_too_early_must_come_again_once_under_each_leader() -> None:
     waiting = Waiting()
     waiting.append(0)
 
@@ -144,7 +144,7 @@ def test_a_batch_that_comes_too_early_is_to_come_again_once_under_each_leader() 
     assert early(2, 3, 2_000 + GIVEN_UP_AFTER_MS), "long ago"
 
 
-def test_who_goes_on_in_an_epoch_that_is_out_of_order_has_given_up_what_was_before() -> None:
+def test_a_producer_that_goes_on_in_an_epoch_that_is_out_of_order_has_given_up_what_was_before() -> None:
     waiting = Waiting()
     batches, epoch = waiting.batches, LeaderEpoch(1)
     for now_ms in (0, 1, 2, 30_000, 30_001):

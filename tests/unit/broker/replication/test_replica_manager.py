@@ -342,7 +342,7 @@ def test_rule_10_a_leader_without_a_controller_stops_acking() -> None:
     simulated(test)
 
 
-def test_a_deposed_leader_answers_who_waits() -> None:
+def test_a_deposed_leader_answers_waiting_requests() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         cut_off(cluster, 1, 2, 3)
@@ -765,7 +765,7 @@ def test_rule_8_a_follower_that_was_at_the_log_end_does_not_join_without_a_fetch
     simulated(test)
 
 
-def test_who_was_away_from_the_controllers_alone_joins_again_without_a_new_record() -> None:
+def test_a_replica_that_was_away_from_the_controllers_alone_joins_again_without_a_new_record() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -795,7 +795,7 @@ def test_a_leader_under_min_isr_keeps_a_bounded_account_of_what_is_not_committed
 # --- failing disks -------------------------------------------------------------------------------------------
 
 
-def test_rule_4_a_replica_that_could_not_start_over_whole_has_its_high_watermark_in_its_log() -> None:
+def test_rule_4_a_replica_that_could_not_finish_starting_over_has_its_high_watermark_in_its_log() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -1209,7 +1209,7 @@ def test_a_replica_that_is_added_is_ticked_for_until_it_is_in_sync() -> None:
     simulated(test)
 
 
-def test_shutdown_answers_who_waits() -> None:
+def test_shutdown_answers_waiting_requests() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         cut_off(cluster, 1, 2, 3)

@@ -46,7 +46,7 @@ async def put_back(story: Story, number: int, copy: str, keys: int = 4, *, stops
 @pytest.mark.parametrize(
     ("copy", "keys"), [("segments", 4), ("folder", 4), ("folder", 12), ("stopped folder", 4), ("compacted folder", 4)]
 )
-def test_rule_41_a_log_with_old_files_over_it_is_copied_anew(copy: str, keys: int) -> None:
+def test_rule_41_a_log_with_old_files_over_it_is_copied_again(copy: str, keys: int) -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await put_back(story, 3, copy, keys)

@@ -76,7 +76,7 @@ def run(watch: ConnectionWatch, test: Callable[[Watched], Awaitable[None]], host
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_who_does_not_log_in_in_time_is_disconnected(host: str) -> None:
+def test_a_client_that_does_not_log_in_in_time_is_disconnected(host: str) -> None:
     async def test(watched: Watched) -> None:
         async with client_channel(f"{host}:{watched.port}") as channel:
             log_in: Any = channel.unary_unary("/test/Login")
@@ -131,7 +131,7 @@ def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> Non
     run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), has_logins=False), test)
 
 
-def test_who_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
+def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
     async def test(watched: Watched) -> None:
         connections = [await watched.connect() for _ in range(2)]
         peers = [f"ipv4:127.0.0.1:{each.getsockname()[1]}" for each in connections]

@@ -80,7 +80,7 @@ def test_requests_start_in_order_and_answers_go_out_when_ready() -> None:
     asyncio.run(main())
 
 
-def test_a_stream_that_is_to_end_answers_what_was_read_first() -> None:
+def test_a_stream_that_is_ending_answers_what_was_read_first() -> None:
     async def main() -> None:
         desk = Desk()
         stream = desk.stream()

@@ -66,7 +66,7 @@ def test_the_refusal_of_an_internal_topic_takes_its_place_among_the_answers() ->
 
 
 @pytest.mark.interpreted
-def test_a_failure_of_the_appends_reaches_who_asked_for_an_internal_topic_as_well() -> None:
+def test_a_failure_of_the_appends_reaches_a_client_that_asked_for_an_internal_topic_as_well() -> None:
     async def main() -> None:
         appends, produced = started()
         appends.future.set_exception(RuntimeError("a bug"))
@@ -83,7 +83,7 @@ def test_a_failure_of_the_appends_reaches_who_asked_for_an_internal_topic_as_wel
 
 
 @pytest.mark.interpreted
-def test_who_is_gone_is_gone_for_the_appends_as_well() -> None:
+def test_a_cancelled_call_cancels_its_appends() -> None:
     async def main() -> None:
         appends, produced = started()
         await asyncio.sleep(0)

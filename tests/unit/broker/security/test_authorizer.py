@@ -80,7 +80,7 @@ def test_unknown_users_with_long_names_fill_no_memory() -> None:
     assert not authorizer._known and len(authorizer._any) == 1
 
 
-def test_who_runs_the_nodes_sees_everything_and_may_change_no_more_than_others() -> None:
+def test_the_user_who_runs_the_nodes_sees_everything_and_may_change_no_more_than_others() -> None:
     authorizer = World(Authorization(True)).authorizer
     operator = ClientIdentity(is_local_operator=True)
     assert authorizer.allows(operator, Operation.DESCRIBE, ResourceType.TOPIC, "orders")

@@ -78,7 +78,7 @@ def test_the_smaller_of_two_lifetimes_counts(proof_ms: int | None, setting_ms: i
     assert state.step(PRODUCE, 100 + expected_ms) is (LoginStep.EXPIRED if expected_ms else LoginStep.SERVE)
 
 
-def test_who_has_a_lifetime_can_log_in_again_even_after_its_end() -> None:
+def test_a_client_that_has_a_lifetime_can_log_in_again_even_after_its_end() -> None:
     state = logged_in(PLAIN=5000)
     assert state.step(HANDSHAKE, 6000) is LoginStep.BEGIN
     exchanging(state, now_ms=6000)

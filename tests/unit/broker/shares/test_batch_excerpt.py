@@ -32,20 +32,20 @@ def test_an_excerpt_has_the_records_as_they_were(compression: int) -> None:
         assert contents(whole.excerpt(100 + first, 100 + last)) == records[first : last + 1]
 
 
-def test_a_compressed_batch_is_sent_whole_if_that_is_less() -> None:
+def test_a_compressed_batch_is_sent_uncut_if_that_is_less() -> None:
     whole = excerpts_of([bytes(1000)] * 10, compression=1)
     assert whole.excerpt(100, 101) == whole.batch
 
 
 @pytest.mark.parametrize("compression", [0, 1])
-def test_a_batch_with_unreadable_records_is_sent_whole(compression: int) -> None:
+def test_a_batch_with_unreadable_records_is_sent_uncut(compression: int) -> None:
     header = excerpts_of([b"value"] * 10).header.replace(attributes=compression)
     for records in (b"\xff" * 200, bytes(200), b"\xfe" * 8 + bytes(200)):
         batch = signed_batch(header, records)
         assert BatchExcerpts(batch, parse_header(batch)).excerpt(103, 104) == batch
 
 
-def test_a_compacted_batch_is_sent_whole() -> None:
+def test_a_compacted_batch_is_sent_uncut() -> None:
     whole = excerpts_of([b"value"] * 10)
     batch = signed_batch(whole.header.replace(last_offset_delta=20), whole.batch[HEADER_SIZE:])
     assert BatchExcerpts(batch, parse_header(batch)).excerpt(103, 104) == batch

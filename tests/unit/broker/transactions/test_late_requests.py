@@ -24,9 +24,9 @@ class OldClient:
     def __init__(self) -> None:
         self.one = TransactionalId()
         self._connections = 0
-        self.begin_anew()
+        self.restart()
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """Sends InitProducerId, which raises the epoch."""
         result = self.one.ask(InitProducerIdRequest(NAME, 60_000))
         assert isinstance(result, ProducerResult)
@@ -149,7 +149,7 @@ def test_after_a_new_epoch_nothing_can_be_late_whichever_connection_is_used() ->
     client = OldClient()
     committing, writing = client.connect(), client.connect()
     for _ in range(3):
-        client.begin_anew()
+        client.restart()
         assert client.add(writing) is client.end(committing) is NONE
 
 

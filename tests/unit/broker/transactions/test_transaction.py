@@ -345,7 +345,7 @@ def test_t28_the_time_of_a_transaction_begins_with_its_first_partition_and_a_jum
     assert one.titles()[-1] == "CompleteAbort"
 
 
-def test_an_unused_id_is_forgotten_and_begins_anew() -> None:
+def test_an_unused_id_is_forgotten_and_begins_again() -> None:
     one = TransactionalId(expiration_ms=DAY_MS)
     producer = opened(one)
     one.ask(end(producer))

@@ -462,7 +462,7 @@ def test_the_assignment_is_there_for_a_member_that_lost_its_connection_while_it_
 # --- leaving ------------------------------------------------------------------------------------------------------
 
 
-def test_who_leaves_is_out_and_the_others_rebalance() -> None:
+def test_a_member_that_leaves_is_out_and_the_others_rebalance() -> None:
     shell = Shell()
     leader, follower = stable(shell, 2)
     result = shell.leave(leave((follower.member_id, None))).response
@@ -558,7 +558,7 @@ def test_members_that_the_leader_leaves_out_get_nothing() -> None:
         (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_an_assignment_that_cannot_be_written_is_made_anew(error: ErrorCode, expected: ErrorCode) -> None:
+def test_an_assignment_that_cannot_be_written_is_made_again(error: ErrorCode, expected: ErrorCode) -> None:
     shell = Shell()
     leader = new_member(shell).response
     shell.refuse_next(error)

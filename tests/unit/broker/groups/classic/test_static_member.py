@@ -78,7 +78,7 @@ def test_the_one_before_is_fenced() -> None:
     assert [error for _, error in left.members] == [fenced]
 
 
-def test_who_waits_under_the_old_id_is_fenced_at_once() -> None:
+def test_a_member_that_waits_under_the_old_id_is_fenced_at_once() -> None:
     shell = Shell()
     leader, static = group_of_two(shell)
     joining = shell.join(join(static.member_id, group_instance_id="i-1", protocols=(("range", b"new"),)))

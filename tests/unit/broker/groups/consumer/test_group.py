@@ -173,7 +173,7 @@ def test_a_new_target_is_no_sign_of_life() -> None:
     assert test.beat("b", 2).error is ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_who_does_not_revoke_in_time_is_fenced() -> None:
+def test_a_member_that_does_not_revoke_in_time_is_fenced() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
@@ -186,7 +186,7 @@ def test_who_does_not_revoke_in_time_is_fenced() -> None:
     assert assigned(test.beat("b", 2)) == {"t": [0, 1]}
 
 
-def test_a_loaded_group_goes_on_where_it_was_and_gives_whole_time_outs() -> None:
+def test_a_loaded_group_goes_on_where_it_was_and_gives_full_time_outs() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
@@ -510,7 +510,7 @@ def test_a_member_whose_fencing_could_not_be_written_is_fenced_a_little_later() 
     assert test.group.next_deadline_ms() is None
 
 
-def test_who_does_not_revoke_is_fenced_though_the_first_try_could_not_be_written() -> None:
+def test_a_member_that_does_not_revoke_is_fenced_though_the_first_try_could_not_be_written() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")

@@ -124,7 +124,7 @@ def with_table(*sources: str) -> Topology:
     return Topology(0, (Subtopology("0", ("a",), repartition_sink_topics=("r",)), table))
 
 
-def test_no_task_is_to_restore_a_partition_that_does_not_exist() -> None:
+def test_no_task_has_to_restore_a_partition_that_does_not_exist() -> None:
     topics = FakeTopics({"a": 3, "b": 3, "c": 2})
     assert [(topic.name, topic.partitions) for topic in lay_out(with_table(), topics).missing] == [("r", 2)]
     problem = lay_out(with_table("b"), topics).problem

@@ -281,7 +281,7 @@ def test_clients_that_do_not_read_leave_something_for_the_others() -> None:
     assert unsent.bytes_for_one > 1 << 20
 
 
-def test_who_wants_more_than_it_may_have_does_not_wait_for_it(tmp_path: Path) -> None:
+def test_a_client_that_wants_more_than_it_may_have_does_not_wait_for_it(tmp_path: Path) -> None:
     async def test(broker: OneBroker, client: KafkaClient) -> None:
         await broker.create_topic("t", [1])
         records = await fill(broker, "t", 0, b"x" * 1000)

@@ -306,7 +306,7 @@ def test_thousands_of_topics_do_not_hold_up_others() -> None:
     assert turns > 5
 
 
-def test_who_names_a_topic_is_told_the_leader_once_there_is_a_new_one() -> None:
+def test_a_client_that_names_a_topic_is_told_the_leader_once_there_is_a_new_one() -> None:
     async def main(loop: VirtualLoop) -> None:
         cluster = cluster_of(1, 2, 3)
         handlers = Handlers(cluster, clock=VirtualClock(loop), lost_leaders=LostLeaders(VirtualClock(loop)))

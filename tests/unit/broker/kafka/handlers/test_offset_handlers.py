@@ -185,7 +185,7 @@ def test_offset_commit_for_a_topic_id_that_is_not_there() -> None:
     assert errors == [[ErrorCode.UNKNOWN_TOPIC_ID] * 2, [NONE] * 2]
 
 
-def test_who_may_not_use_the_group_does_not_learn_which_topic_ids_are_there() -> None:
+def test_a_client_that_may_not_use_the_group_does_not_learn_which_topic_ids_are_there() -> None:
     made = Handlers(cluster_of(1), groups=Groups(), authorization=Authorization(True))
     made.cluster.create_topic("a", 3, 1)
     response = made.ask("offset_commit", 10, **commit_values(made, 10, "gone", "a"))
@@ -225,7 +225,7 @@ def test_txn_offset_commit_by_topic_id() -> None:
     assert errors == [(NO_ID, [ErrorCode.UNKNOWN_TOPIC_ID] * 2), (known, [NONE, ErrorCode.STALE_MEMBER_EPOCH])]
 
 
-def test_who_may_not_use_the_transactional_id_does_not_learn_which_topic_ids_are_there() -> None:
+def test_a_client_that_may_not_use_the_transactional_id_does_not_learn_which_topic_ids_are_there() -> None:
     made = Handlers(cluster_of(1), groups=Groups(), authorization=Authorization(True))
     made.cluster.create_topic("a", 3, 1)
     response = made.ask("txn_offset_commit", 6, **commit_values(made, 10, "gone", "a"), transactional_id="x")

@@ -253,7 +253,7 @@ def test_a_wait_for_the_isr_ends_with_its_time(tmp_path: Path) -> None:
     run(tmp_path, test, racks=("", ""))
 
 
-def test_who_leaves_while_it_waits_harms_nobody(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_that_leaves_while_it_waits_harms_nobody(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         async with one_broker(tmp_path, racks=("", "")) as (broker, served):
             await broker.create_topic("t", [1, 2])

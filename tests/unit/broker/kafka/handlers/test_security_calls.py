@@ -87,7 +87,7 @@ def test_only_those_who_may_alter_the_cluster_change_acls_users_and_quotas(handl
     assert not handlers.controllers.commands
 
 
-def test_who_may_not_see_the_logs_does_not_make_the_broker_look_at_them(handlers: Handlers) -> None:
+def test_a_client_that_may_not_see_the_logs_does_not_make_the_broker_look_at_them(handlers: Handlers) -> None:
     assert handlers.broker.log_dirs is None
     handlers.client = ANN
     refused = handlers.ask("describe_log_dirs", topics=None)
@@ -184,7 +184,7 @@ def test_a_filter_for_quotas_that_makes_no_sense_is_refused(
 
 
 @pytest.mark.parametrize("version", (6, 7))
-def test_who_may_not_see_the_settings_of_a_new_topic_is_told_so(handlers: Handlers, version: int) -> None:
+def test_a_client_that_may_not_see_the_settings_of_a_new_topic_is_told_so(handlers: Handlers, version: int) -> None:
     """Java's admin client would otherwise show a topic without settings (KIP-525)."""
     create = 5
     handlers.ask("create_acls", creations=[acl("new", create)])

@@ -150,7 +150,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gate]:
     gate.open()
 
 
-def test_another_connection_is_answered_while_a_large_batch_is_compressed_anew(tmp_path: Path, gate: Gate) -> None:
+def test_another_connection_is_answered_while_a_large_batch_is_compressed_again(tmp_path: Path, gate: Gate) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as slow, served.client() as quick:
             send(slow, "squeezed", LARGE)
@@ -304,7 +304,7 @@ def test_whose_producer_is_gone_is_appended_if_it_wanted_no_answer(tmp_path: Pat
     run(tmp_path, test)
 
 
-def test_a_broker_that_stops_tells_who_waits(tmp_path: Path, gate: Gate) -> None:
+def test_a_broker_that_stops_answers_waiting_requests(tmp_path: Path, gate: Gate) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as client:
             send(client, "squeezed", LARGE)

@@ -112,7 +112,7 @@ def test_rule_39_the_scrub_finds_a_flipped_bit_on_a_follower() -> None:
     simulated(test)
 
 
-def test_rule_39_without_a_whole_copy_consumers_get_an_error_until_the_operator_gives_the_range_up() -> None:
+def test_rule_39_without_an_intact_copy_consumers_get_an_error_until_the_operator_gives_the_range_up() -> None:
     async def test(replicas: Replicas) -> None:
         replicas.damage(1, 3, 4, 5)
         replicas.damage(2, 4)
@@ -147,7 +147,7 @@ def test_rule_39_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent(
     simulated(test, (1, 2))
 
 
-def test_rule_39_a_leader_that_cannot_write_its_repair_hands_over_to_a_whole_replica_and_stays_in_sync() -> None:
+def test_rule_39_a_leader_that_cannot_write_its_repair_hands_over_to_an_intact_replica_and_stays_in_sync() -> None:
     async def test(replicas: Replicas) -> None:
         for number in (1, 2):
             disk = replicas.world.brokers[BrokerId(number)].disk
@@ -210,7 +210,7 @@ async def _restart_without_epochs(replicas: Replicas, offset: int, *, has_header
 
 @pytest.mark.parametrize("later_epochs", [1, 2])
 @pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
-def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_whole_copy(
+def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_intact_copy(
     has_header: bool, later_epochs: int
 ) -> None:
     """Without its epoch checkpoint, only the header of the damaged batch tells the leader where the old epoch ends."""

@@ -110,7 +110,7 @@ def test_rule_36_a_truncation_at_the_leaders_log_start_needs_that_explained() ->
     assert cut(90, start=90, explained=10) == stop(Objection.LOG_START, 10, 90)
 
 
-def test_rule_36_a_follower_behind_the_leaders_log_start_begins_anew_only_if_that_is_explained() -> None:
+def test_rule_36_a_follower_behind_the_leaders_log_start_begins_again_only_if_that_is_explained() -> None:
     assert behind(500) == behind(100) == StartOverAt(Offset(500))
     assert behind(99) == stop(Objection.LOG_START, 10)
     assert behind(99, is_overruled=True) == copy(10, is_overruled=True)

@@ -278,7 +278,7 @@ def test_a_follower_that_owes_an_answer_is_in_sync_as_long_as_the_lag_allows_and
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
 
 
-def test_an_append_is_no_sign_of_life_of_who_owes_an_answer() -> None:
+def test_an_append_is_no_sign_of_life_of_a_follower_that_owes_an_answer() -> None:
     leader = Leader()
     leader.fetched(2, 100)
     leader.fetched(3, 100)
@@ -289,7 +289,7 @@ def test_an_append_is_no_sign_of_life_of_who_owes_an_answer() -> None:
     assert proposed(leader.tick(1)) == [{1, 2}]
 
 
-def test_who_may_lead_next_is_who_is_in_sync_or_may_be_and_under_min_isr_anybody() -> None:
+def test_possible_successors_are_the_maximal_isr_and_under_min_isr_all_replicas() -> None:
     leader = Leader(isr=(1, 2), min_isr=2)
     assert leader.state.possible_successors == {2}
     leader.fetched(3, 100)  # a proposal to admit it is pending

@@ -53,7 +53,7 @@ def replica(number: int) -> Any:
     log = SimpleNamespace(epoch_cache=SimpleNamespace(latest_epoch=None), log_end_offset=0, log_start_offset=0)
     log.offset_gaps = SimpleNamespace(allowed=False)
     return SimpleNamespace(
-        compaction=SimpleNamespace(copies_anew=None),
+        compaction=SimpleNamespace(recopy_reason=None),
         key=(bytes(16), number),
         leader_epoch=1,
         log=log,

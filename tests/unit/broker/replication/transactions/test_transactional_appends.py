@@ -247,7 +247,7 @@ def test_t12_a_client_that_disconnects_during_the_check_leaves_no_gap() -> None:
     simulated(test)
 
 
-def test_a_broker_that_stops_refuses_who_waits_for_a_coordinator() -> None:
+def test_a_broker_that_stops_refuses_requests_that_wait_for_a_coordinator() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         cluster.coordinator.held.add(7)
         sent = asyncio.ensure_future(cluster.send(1, 0))
