@@ -1,8 +1,6 @@
 # Start with `make cluster-up` and `make test`. `make help` lists all targets.
 PYTHON ?= python3
 VENV ?= .venv
-# Tests with real processes spend much of their time waiting, so that it takes four workers to keep two cores busy.
-TEST_WORKERS ?= 4
 BIN := $(VENV)/bin
 
 .PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
@@ -81,14 +79,14 @@ demo-failover: $(VENV)/.run  ## kill brokers and controllers under load, and che
 
 # The tests of a file run in one worker, because they share a cluster. tests/conftest.py puts long files first.
 # A new worker would run the test again that has ended the last one, and so wait for its time-out again.
-PYTEST_WORKERS = -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
-PYTEST = $(BIN)/python -m pytest $(PYTEST_WORKERS)
+PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
 test: dev  ## run the quick tests: units, one seed of each simulated world, and a real cluster
-	$(PYTEST) tests/smoke tests/unit -m "not slow" --durations 10
+	$(PYTEST) -n $(or $(TEST_WORKERS),2) --part quick --durations 10
 
-test-all: dev  ## run all tests; some need Java, kcat or root, and are skipped without; AFTER_TEST=1 leaves out those of `make test`
-	$(PYTEST) $(if $(AFTER_TEST),--without-quick-tests)
+# Tests with real processes spend much of their time waiting, so it takes four workers to keep two cores busy.
+test-all: dev  ## run all tests; some need Java, kcat or root, and are skipped without; PART=ci or PART=full runs only what .ci/run or .ci/run --full adds
+	$(PYTEST) -n $(or $(TEST_WORKERS),4) $(if $(PART),--part $(PART))
 
 WHEEL_TOOLS := $(VENV)/wheel-tools
 WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=3.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'

@@ -19,8 +19,13 @@ from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
 
-settings.register_profile("klamm", deadline=None)  # how long an example takes is the machine's affair
+pytest_plugins = ["harness.parts"]
+
+settings.register_profile("klamm", deadline=None)  # a busy machine must not fail a test
 settings.load_profile("klamm")
+
+# Most objects of a test are freed without the garbage collector. Running it less often saves time.
+gc.set_threshold(20_000)
 
 # Typer builds all commands of `klamm` again for each call. That takes longer than most calls, so it is done once here.
 typer.main.get_command = functools.cache(typer.main.get_command)
@@ -48,14 +53,9 @@ os.environ["KLAMM_PROFILE_FOLDER"] = str(TESTS / "no-profiles")
 os.environ.pop("KLAMM_PROFILE", None)
 os.environ.pop("KLAMM_REGISTRY_URL", None)
 
-FIRST_FOLDERS = {"readme": 0, "smoke": 1, "integration": 1, "contract": 1, "simulator": 1}
-"""The folders whose files take longest, with their rank: the README's take minutes, some of the others one minute."""
-QUICK_FOLDERS = ("smoke", "unit")
-"""`make test` runs the tests in these folders that lack the mark `slow`."""
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--without-quick-tests", action="store_true", help="leave out the tests that `make test` runs")
+LONGEST_FOLDER = "tests/docs/readme/"
+LONG_FOLDERS = ("tests/smoke/", "tests/integration/", "tests/contract/", "tests/simulator/")
+COLLECTS_BACKWARDS = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 2 == 1
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -76,6 +76,19 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Lets every second worker import the test files in reverse order. In a new clone, each worker then compiles only
+    half of them, and finds the other half in the bytecode cache.
+    """
+    report = yield
+    if COLLECTS_BACKWARDS and isinstance(collector, pytest.Directory):
+        report.result.reverse()
+    return report
+
+
 if IS_COMPILED:
 
     @pytest.fixture
@@ -91,22 +104,15 @@ if IS_COMPILED:
         return monkeypatch
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
     """Skips what cannot run against compiled modules, and begins with long files: a worker that took one last would
     run on alone while the others have nothing left to do.
     """
-    if config.getoption("--without-quick-tests"):
-        config.hook.pytest_deselected(items=[item for item in items if _is_quick(item)])
-        items[:] = [item for item in items if not _is_quick(item)]
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        items.sort(key=lambda item: str(item.path))  # all workers need the same order, which pytest-randomly shuffles
+    yield
     for item in items:
         if IS_COMPILED and item.get_closest_marker("interpreted"):
             item.add_marker(pytest.mark.skip("replaces parts of modules that are compiled here"))
-    items.sort(key=lambda item: FIRST_FOLDERS.get(_folder_of(item), 2))
-
-
-def _is_quick(item: pytest.Item) -> bool:
-    return _folder_of(item) in QUICK_FOLDERS and not item.get_closest_marker("slow")
-
-
-def _folder_of(item: pytest.Item) -> str:
-    return item.path.relative_to(TESTS).parts[0]
+    items.sort(key=lambda item: (not item.nodeid.startswith(LONGEST_FOLDER), not item.nodeid.startswith(LONG_FOLDERS)))
