@@ -184,6 +184,7 @@ def test_an_os_error_is_one_line(klamm: Klamm, command: str) -> None:
     assert done.errors.count("\n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["up", "down", "clean --yes"])
 def test_nodes_whose_folder_was_removed_are_found(klamm: Klamm, command: str) -> None:
     """Otherwise they would write into the folder of a new cluster."""
@@ -432,6 +433,7 @@ def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -
 # --- a damaged controller ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_recommended_command_readmits_a_damaged_controller(klamm: Klamm) -> None:
     """Runs the command that the controller's own error message recommends."""
     cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))

@@ -10,6 +10,8 @@ from klamm.cluster.settings.node_network_keys import network_with_certificates
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import NodeRole
 
+pytestmark = pytest.mark.slow
+
 
 def certs(folder: Path, *arguments: str, code: int = 0) -> str:
     done = run_klamm("certs", *arguments, folder=folder, environment={"COLUMNS": "80"})
@@ -43,7 +45,6 @@ def test_a_node_certificate_comes_with_its_settings(folder: Path) -> None:
     ]
 
 
-@pytest.mark.slow
 def test_a_node_certificate_for_one_role_names_only_that_role(folder: Path) -> None:
     certs(folder, "node", "1", "::1", "--role", "controller")
     paths = (folder / "certs" / "node-1.pem", folder / "certs" / "ca.pem")
@@ -72,7 +73,6 @@ def test_keys_are_for_their_owner_alone_and_never_overwritten(folder: Path) -> N
     assert (folder / "new.pem").read_bytes() != before[folder / "certs" / "node-1.pem"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [

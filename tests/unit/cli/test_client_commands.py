@@ -83,6 +83,7 @@ def test_one_partition_is_singular(cluster: FakeCluster) -> None:
     assert "with 1 partition and" in klamm("topics", "create", "new", "-p", "1", cluster=cluster).output
 
 
+@pytest.mark.slow
 def test_produce_says_once_why_it_waits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delays, "_PATIENCE_MS", 0)
     fault = ProduceFault(error=ErrorCode.NOT_ENOUGH_REPLICAS, times=10**6)

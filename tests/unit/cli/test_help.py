@@ -10,6 +10,8 @@ from harness.klamm_command import run_klamm
 from klamm.cli.app import COMMANDS
 from klamm.cli.commands import Commands, LazyCommand
 
+pytestmark = pytest.mark.slow
+
 
 def test_help_imports_nothing_heavy() -> None:
     program = (
@@ -26,7 +28,6 @@ def test_help_imports_nothing_heavy() -> None:
         assert f"  {command} " in done.stdout
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "loaded"),
     [(["--help"], []), (["users", "list", "--help"], ["users"]), (["down", "-h"], ["folder", "up"])],
@@ -61,8 +62,7 @@ def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand)
 
 
 @pytest.mark.parametrize("group", ["", *(each.name for each in COMMANDS if isinstance(each.load(), Commands))])
-@pytest.mark.slow
 def test_no_description_of_a_command_is_cut(group: str) -> None:
-    shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}).stdout
+    shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}, is_known=True).stdout
     commands = shown.partition("Commands:\n")[2].splitlines()
     assert commands and not [line for line in commands if line.endswith("..") or not line.endswith(".")]

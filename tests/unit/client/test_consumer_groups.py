@@ -231,6 +231,7 @@ def test_close_and_unsubscribe_commit_and_leave() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", ["killed", "paused"])
 def test_time_limits_hold_while_brokers_are_away(away: str) -> None:
     async def body(world: World) -> None:
@@ -300,6 +301,7 @@ def test_a_topic_that_is_gone_holds_no_commit_of_the_others_up() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["commit", "close"])
 def test_where_a_consumer_was_in_a_topic_is_not_committed_for_another_of_that_name(how: str) -> None:
     async def body(world: World) -> None:
@@ -375,6 +377,7 @@ def test_records_behind_a_broken_off_iteration_come_next(iterates: bool) -> None
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_an_iteration_broken_off_among_several_partitions_loses_none_of_their_records() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", consumer_timeout_ms=20_000, auto_commit_interval_ms=0)
@@ -400,6 +403,7 @@ def test_a_commit_that_nobody_awaits_is_carried_out_before_the_group_is_left() -
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_an_eager_listener_gets_all_partitions_at_each_rebalance() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -421,6 +425,7 @@ def test_an_eager_listener_gets_all_partitions_at_each_rebalance() -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_kip_429_a_cooperative_listener_gets_what_moves_and_the_rest_is_read_on() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -449,6 +454,7 @@ def test_kip_429_a_cooperative_listener_gets_what_moves_and_the_rest_is_read_on(
     run(body)
 
 
+@pytest.mark.slow
 def test_no_record_of_a_partition_is_given_out_after_it_was_revoked() -> None:
     async def body(world: World) -> None:
         class Committer(Listener):
@@ -535,6 +541,7 @@ def test_what_a_listener_raises_comes_out_of_poll_and_the_assignment_stands() ->
     run(body)
 
 
+@pytest.mark.slow
 def test_a_poll_that_is_cancelled_while_it_takes_up_leaves_nothing_undone() -> None:
     # As with asyncio.wait_for(consumer.getone(), ...): the listener is called again with the same partitions, and the
     # revoked ones go to their new owner.
@@ -638,6 +645,7 @@ def test_a_listener_of_two_methods_hears_of_lost_partitions_as_of_revoked_ones()
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_who_does_not_poll_leaves_the_group_and_joins_again_with_the_next_poll() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -654,6 +662,7 @@ def test_who_does_not_poll_leaves_the_group_and_joins_again_with_the_next_poll()
     run(body)
 
 
+@pytest.mark.slow
 def test_a_long_poll_is_a_sign_of_life() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", max_poll_interval_ms=500)
@@ -714,6 +723,7 @@ def test_a_coordinator_that_hangs_is_left_for_the_one_that_follows_it() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_rule_16_a_commit_whose_outcome_is_not_known_is_tried_again() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")
@@ -759,6 +769,7 @@ def test_the_callback_of_a_failed_commit_gets_the_error() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begun", [True, False])
 def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
     async def body(world: World) -> None:
@@ -777,6 +788,7 @@ def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID])
 def test_rule_21_a_commit_of_an_older_generation_fails_and_the_consumer_joins_again(error: ErrorCode) -> None:
     async def body(world: World) -> None:
@@ -890,6 +902,7 @@ def test_poll_raises_if_an_assignor_cannot_make_its_subscription() -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_topics_that_come_and_grow_are_noticed_and_patterns_followed() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer(metadata_max_age_ms=50)
@@ -908,6 +921,7 @@ def test_topics_that_come_and_grow_are_noticed_and_patterns_followed() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["its leader", "another"])
 def test_a_topic_that_comes_while_the_group_is_at_work_is_read_at_once(who: str) -> None:
     async def body(world: World) -> None:  # with the default metadata_max_age_ms, 5 minutes
@@ -940,6 +954,7 @@ def test_a_topic_that_grows_while_the_leader_syncs_is_not_missed() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["subscribe", "topics"])
 def test_a_leader_goes_on_watching_the_topics_of_the_others(call: str) -> None:
     async def body(world: World) -> None:

@@ -316,6 +316,7 @@ def test_the_sender_is_notified_of_a_batch_before_a_signal_handler_may_add_to_it
         assert future.get(10).offset == 0
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize("strikes", [{1, 2}, {1, 3}, {2, 3}], ids=str)
 def test_two_signals_one_after_the_other_hold_nothing_up(cluster: FakeCluster, strikes: set[int]) -> None:
@@ -365,6 +366,7 @@ def test_nothing_is_added_to_a_batch_that_is_being_made_sound(
         assert cluster.partition("orders").values() == [b"before", b"after"]
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_producer_that_takes_records(cluster: FakeCluster) -> None:
     chance = 0

@@ -217,6 +217,7 @@ def test_kip_951_a_leader_hint_is_followed_at_once() -> None:
     run(body, retry_backoff_ms=HOUR_MS)
 
 
+@pytest.mark.slow
 def test_a_dead_leader_is_replaced_as_soon_as_another_is_elected() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -231,6 +232,7 @@ def test_a_dead_leader_is_replaced_as_soon_as_another_is_elected() -> None:
     run(body, **PATIENT)
 
 
+@pytest.mark.slow
 def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -245,6 +247,7 @@ def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
     run(body, **PATIENT)
 
 
+@pytest.mark.slow
 def test_rule_17_records_keep_their_order_into_a_recreated_topic() -> None:
     # The new topic's leader accepts any first sequence: nothing may be sent there while an answer for the old topic is
     # due.
@@ -267,6 +270,7 @@ def test_rule_17_records_keep_their_order_into_a_recreated_topic() -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_rule_17_records_keep_their_order_into_a_new_epoch_of_the_same_broker() -> None:
     # The leader may have lost the producer id's state (an unclean election), and then refuses its old epoch. While an
     # answer for that epoch is due, nothing may be sent under the new one.
@@ -327,6 +331,7 @@ def test_kip_360_lost_acked_records_start_a_new_epoch_and_nothing_stops() -> Non
     run(body)
 
 
+@pytest.mark.slow
 def test_rule_17_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batches_before_it() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         for number in range(2):
@@ -345,6 +350,7 @@ def test_rule_17_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_t
     run(body)
 
 
+@pytest.mark.slow
 def test_rule_17_what_an_earlier_leader_may_have_is_not_split() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await producer.send_and_wait("orders", b"0", partition=0)
@@ -659,6 +665,7 @@ def test_a_small_max_request_size_holds_for_small_records() -> None:
     run(body, max_request_size=1000)
 
 
+@pytest.mark.slow
 def test_a_full_buffer_holds_the_sender_back_and_then_fails() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await producer._core.wait_for_topic("orders", 10_000)
@@ -795,6 +802,7 @@ def test_acks_0_follows_a_leader_that_moved() -> None:
     run(body, acks=0, **PATIENT)
 
 
+@pytest.mark.slow
 def test_without_retries_what_a_hung_leader_was_sent_goes_to_no_other() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -812,6 +820,7 @@ def test_without_retries_what_a_hung_leader_was_sent_goes_to_no_other() -> None:
     run(body, retries=0, **PATIENT)
 
 
+@pytest.mark.slow
 def test_a_closed_producer_says_so() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         cluster.brokers[0].pause()
@@ -887,6 +896,7 @@ def test_a_producer_that_was_not_started_says_so() -> None:
         asyncio.run(AsyncProducer(bootstrap_servers="h:1").flush())
 
 
+@pytest.mark.slow
 def test_many_partitions_and_leaders_in_turmoil() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         futures: list[list[DeliveryFuture]] = [[] for _ in range(6)]
@@ -906,6 +916,7 @@ def test_many_partitions_and_leaders_in_turmoil() -> None:
     run(body, partitions=6, batch_size=200)
 
 
+@pytest.mark.slow
 def test_with_very_many_partitions_under_way_none_is_forgotten() -> None:
     """With that many partitions, the producer checks them less often."""
 

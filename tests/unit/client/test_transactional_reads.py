@@ -13,6 +13,8 @@ from klamm.proto.errors import ErrorCode
 from unit.client.test_consumer import fill
 from unit.client.test_transactions import INPUT, World, copy, run, silent, until_assigned
 
+pytestmark = pytest.mark.slow
+
 
 def test_t36_records_before_one_that_cannot_be_deserialized_are_processed_once() -> None:
     def deserialize(value: bytes) -> bytes:

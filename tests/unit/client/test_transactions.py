@@ -460,6 +460,7 @@ def silent(world: World, producer: AsyncProducer, call: str = "end", *, is_carri
         setattr(transactions, call, carry_out)
 
 
+@pytest.mark.slow
 def test_a_commit_without_an_answer_can_be_repeated() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
@@ -562,6 +563,7 @@ def test_close_aborts_an_open_transaction() -> None:
     run(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits_for", ["begin", "flush", "commit", "abort"])
 @pytest.mark.parametrize("timeout", [0, 0.1])
 def test_t37_close_ends_in_every_state(waits_for: str, timeout: float) -> None:
@@ -628,6 +630,7 @@ async def copy(world: World, consumer: AsyncConsumer, producer: AsyncProducer, c
     return repeated
 
 
+@pytest.mark.slow
 def test_t36_read_process_write_copies_each_record_once() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
@@ -659,6 +662,7 @@ def test_u4_a_block_whose_offsets_come_after_its_time_out_says_that_it_took_too_
     run(body, records=10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
 @pytest.mark.parametrize("polls_inside", [True, False])
 def test_t36_after_an_abort_the_same_records_come_again(reset: str, polls_inside: bool) -> None:
@@ -715,6 +719,7 @@ async def until_assigned(consumer: AsyncConsumer) -> None:
         await consumer.position(INPUT)
 
 
+@pytest.mark.slow
 def test_kafkas_own_calls_take_the_consumer_back_as_well() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()

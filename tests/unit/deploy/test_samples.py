@@ -34,6 +34,7 @@ def sample(tmp_path_factory: pytest.TempPathFactory) -> Sample:
     return write
 
 
+@pytest.mark.slow
 def test_the_nodes_accept_the_samples(sample: Sample) -> None:
     combined = CombinedConfig.load(sample("node"))
     for config in (
@@ -47,6 +48,7 @@ def test_the_nodes_accept_the_samples(sample: Sample) -> None:
         assert not config.remarks
 
 
+@pytest.mark.slow
 def test_topics_made_while_the_first_brokers_start_have_three_replicas(sample: Sample) -> None:
     combined = CombinedConfig.load(sample("node"))
     for broker in (BrokerConfig.load(sample("broker")), combined.broker):

@@ -29,6 +29,8 @@ from klamm.registry.subjects import split
 from klamm.registry.version import Content
 from klamm.schemas.schema import Forms
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("REGISTRY_SEEDS", "3"))
 SUBJECTS = ("a", "b", ":.other:c", ":.other:d")
 STEPS = 40
@@ -269,7 +271,6 @@ BUGS: dict[str, tuple[object, str, object]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*BUGS[bug])

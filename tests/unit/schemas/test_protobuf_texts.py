@@ -255,6 +255,7 @@ def test_a_descriptor_may_leave_out_labels_and_the_kinds_of_types() -> None:
     assert check(schema(encoded(sparse))).stored == 'syntax = "proto3";\npackage p;\n\nmessage A {\n  .p.A a = 1;\n}\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["meta", "type.decimal", "type.variant"])
 def test_confluents_files_are_those_of_its_client(name: str) -> None:
     module = pytest.importorskip(f"confluent_kafka.schema_registry.confluent.{name}_pb2")
@@ -309,6 +310,7 @@ def test_errors_say_where_and_why(text: str, imports: dict[str, str], error: str
         check(schema(text, imports))
 
 
+@pytest.mark.slow
 def test_descriptors_are_decoded_without_the_compiler() -> None:
     text = render(schema(PROTO3), "serialized")
     script = f"""

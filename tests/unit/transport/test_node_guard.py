@@ -205,6 +205,7 @@ def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Anybody with a certificate may ask for the health of a node. Such calls must not stay open."""
     # gRPC counts a call a little longer than its client sees it, so a limit of a few would refuse calls by chance.
@@ -230,6 +231,7 @@ def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypat
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())

@@ -97,6 +97,7 @@ def outcomes(own: NodeNetwork, *callers: NodeNetwork, command: Command = REGISTR
     return asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SSL"])
 def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protocol: str) -> None:
     own = network(protocol, login() | stores())
@@ -106,6 +107,7 @@ def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protoc
     assert own.impostors(NodeRole.CONTROLLER) is None and own.impostors(NodeRole.BROKER) == "whoever reaches"
 
 
+@pytest.mark.slow
 def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in_a_number() -> None:
     settings = {"security.protocol": "SSL"} | stores("kafka-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
@@ -166,6 +168,7 @@ def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
     assert why_refused(None, login_token("one", "1")) is not None
 
 
+@pytest.mark.slow
 def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCaptureFixture) -> None:
     """By a channel that stays open after some calls, and by one for a single call at once."""
     lasting, single, before, after = (network("SASL_PLAINTEXT", login()) for _ in range(4))
@@ -189,12 +192,14 @@ def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCa
     assert "tls_connection_failed" not in caplog.text
 
 
+@pytest.mark.slow
 def test_a_certificate_does_not_replace_a_password_nor_the_other_way_round() -> None:
     own = network("SASL_SSL", login() | stores() | REQUIRED)
     callers = (own, network("SSL", stores()), network("SASL_SSL", login() | stores(None)))
     assert outcomes(own, *callers) == [SERVED, DENIED, NO_CONNECTION]
 
 
+@pytest.mark.slow
 def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() -> None:
     own = network("SSL", stores() | REQUIRED)
     callers = [network("SSL", stores(name)) for name in ("one", "two", "client", None)]
@@ -202,6 +207,7 @@ def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() 
     assert own.impostors(NodeRole.CONTROLLER) is None
 
 
+@pytest.mark.slow
 def test_callers_need_a_certificate_also_where_kafka_would_ask_for_none() -> None:
     own = network("SSL", stores())
     callers = [network("SSL", each) for each in (stores("three"), stores(None), stores(issuer=OTHER_CA))]

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 from klamm.transport.shielding import shielded
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("another_waits", [False, True])
 def test_work_that_fails_after_its_caller_was_cancelled_is_not_logged(another_waits: bool) -> None:

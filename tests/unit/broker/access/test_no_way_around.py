@@ -9,6 +9,8 @@ import pytest
 from klamm import broker
 from klamm.broker.security.client_quotas import ClientQuotas
 
+pytestmark = pytest.mark.slow
+
 BROKER = Path(broker.__file__).parent
 FORBIDDEN = frozenset({"appender", "reader", "Appender", "Reader"})
 OF_QUOTAS = frozenset(dir(ClientQuotas)) - {"are_set", "pause_for_connection"}

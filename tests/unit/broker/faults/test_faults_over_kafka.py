@@ -157,6 +157,7 @@ def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test],
     run(test)
 
 
+@pytest.mark.slow
 def test_an_old_client_gets_no_error_that_it_cannot_know(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add("Produce", error("TRANSACTION_ABORTABLE"), times=2)
@@ -336,6 +337,7 @@ def test_no_records_pass_a_new_fault_in_a_fetch_that_was_waiting(run: Callable[[
     run(test)
 
 
+@pytest.mark.slow
 def test_a_broker_serves_without_the_control_server_and_finds_it_again(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         held = await listener.add("Produce", Action(kind="hold"), times=None)

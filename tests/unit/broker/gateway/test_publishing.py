@@ -14,6 +14,8 @@ from klamm.broker.replication.slow_appends import UNPREPARED_BYTES_MAX
 from klamm.broker.rpc.records import RecordsService
 from klamm.proto.records_pb2 import NewRecord, PublishRequest
 
+pytestmark = pytest.mark.slow
+
 LARGE = PublishRequest(topic="t", records=[NewRecord(value=bytes(UNPREPARED_BYTES_MAX // 4))])
 SMALL = PublishRequest(topic="t", records=[NewRecord(value=b"v")])
 

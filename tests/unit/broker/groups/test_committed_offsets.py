@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from klamm.broker.groups.committed_offsets import Change, CommittedOffsets, ExpiryRule
 from klamm.broker.groups.records import OffsetKey, OffsetValue
 from klamm.proto.identifiers import Offset, ProducerId, TopicId, TopicPartition
@@ -64,6 +65,7 @@ Write = tuple[Change | bool, ProducerId | None]
 """A change, perhaps in a producer's transaction, or its end: True commits it."""
 
 
+@pytest.mark.slow
 def test_both_views_agree_with_a_plain_replay() -> None:
     for seed in range(25):
         random = Random(seed)

@@ -365,6 +365,7 @@ def test_connections_are_limited_in_all_and_per_address() -> None:
     run(test, connections_per_ip_max=2)
 
 
+@pytest.mark.slow
 def test_idle_connections_are_closed_and_busy_ones_are_not() -> None:
     parked = Parked()
 
@@ -383,6 +384,7 @@ def test_idle_connections_are_closed_and_busy_ones_are_not() -> None:
         run(test, connections_idle_ms_max=200)
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     begun = []
 
@@ -513,6 +515,7 @@ def test_requests_of_all_connections_share_one_limit() -> None:
         run(test, queued_request_bytes_max=1_000_000)
 
 
+@pytest.mark.slow
 def test_one_who_stalls_while_others_wait_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     from klamm.broker.kafka import connection_limits as module
 
@@ -590,6 +593,7 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
         run(test, queued_request_bytes_max=500_000)
 
 
+@pytest.mark.slow
 def test_idle_connections_cost_little() -> None:
     """Measures only Python's memory, and not that of the kernel or uvloop."""
     import tracemalloc
@@ -707,6 +711,7 @@ def test_a_port_that_is_taken_is_named() -> None:
     run_as_a_broker_does(bound_twice())
 
 
+@pytest.mark.slow
 def test_every_row_of_the_table_has_a_handler() -> None:
     for api in APIS.values():
         for version in range(api.min_version, api.max_version + 1):

@@ -14,6 +14,8 @@ import pytest
 from klamm.broker.kafka import messages
 from klamm.broker.kafka.table import APIS, Api
 
+pytestmark = pytest.mark.slow
+
 KAFKA = Path(messages.__file__).parent
 BY_NAME = {api.name: api for api in APIS.values()}
 OTHER_FILES = {"client_library.py": "api_versions"}

@@ -140,6 +140,7 @@ def test_an_address_that_opens_too_many_connections_is_kept_waiting_and_refused(
     run(tmp_path, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_for_one", [False, True])
 def test_connections_beyond_the_rate_of_the_broker_or_the_listener_wait(tmp_path: Path, is_for_one: bool) -> None:
     [listener] = LISTEN.listeners

@@ -79,6 +79,7 @@ def tls_of(authority: CertificateAuthority, client_auth: ssl.VerifyMode = ssl.CE
     return TlsConfig(TlsFiles((key_store(authority),), (authority.certificate.decode(),)), client_auth)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("over_tls", [False, True])
 def test_a_busy_broker_accepts_many_connections_in_one_turn(authority: CertificateAuthority, over_tls: bool) -> None:
     """With one in each turn of the event loop, 400 clients waited 20 seconds beside eight producers."""
@@ -170,6 +171,7 @@ def test_a_client_that_must_show_a_certificate_gets_nowhere_without_one(authorit
     run(test, ListenerSecurity(tls_of(authority, ssl.CERT_REQUIRED)))
 
 
+@pytest.mark.slow
 def test_handshakes_are_few_per_address_and_end_soon(
     authority: CertificateAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -307,6 +309,7 @@ def test_only_the_chosen_cipher_suites_are_served(authority: CertificateAuthorit
         check(both, [True, False])
 
 
+@pytest.mark.slow
 def test_a_large_response_holds_shared_memory_until_it_is_read(authority: CertificateAuthority) -> None:
     """A transport with TLS takes a first response of any size without a pause, and keeps two encrypted copies."""
     body = Random(0).randbytes(1_000_003) * 32

@@ -231,6 +231,7 @@ def test_a_large_log_starts_over_where_no_new_name_finds_space(
     assert content(reopened(disk)) == content(log)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [".log", ".snapshot"])
 def test_cleaned_segments_take_their_place_where_no_new_name_finds_space(name: str) -> None:
     """Otherwise the log would fail half-way, and only a restart could repair it."""

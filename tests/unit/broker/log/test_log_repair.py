@@ -130,6 +130,7 @@ def test_rule_39_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
     assert len(_scrub(log)) == len(log.damage.ranges) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["bit", "sector", "short"])
 def test_rule_39_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
     _, peer = _filled()

@@ -403,6 +403,7 @@ def test_all_who_wait_at_the_end_of_a_log_find_new_records_without_a_search(
         assert number == 0 or positions == [size] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_indexes_that_nobody_reads_leave_the_memory_with_the_next_retention(disk: FakeFileSystem) -> None:
     """A client that reads a thousand logs once leaves the indexes of four segments of each in memory."""

@@ -29,6 +29,7 @@ def _after_power_cut(disk: FakeFileSystem, log: PartitionLog, random: Random) ->
     return reopened(disk, recovery_point=log.recovery_point, log_start_offset=log.log_start_offset)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails", [True, False])
 def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
     for seed in SEEDS:
@@ -137,6 +138,7 @@ def test_a_log_that_starts_over_at_an_earlier_offset_knows_its_epochs() -> None:
         assert {log.epoch_cache.epoch_for_offset(offset) for offset in range(log.log_end_offset)} <= {2}, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
     for seed in SEEDS:
         for changes in range(0, 12, 2):

@@ -37,6 +37,7 @@ def start_over(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(50))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delete", [retain, start_over])
 def test_rule_36_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
     delete: Callable[[PartitionLog], object],

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import pytest
 from klamm.broker.peers.frames import FRAME_BYTES, frames_of, read_messages
+
+pytestmark = pytest.mark.slow
 
 
 def test_messages_of_every_size_arrive_intact_and_in_order() -> None:

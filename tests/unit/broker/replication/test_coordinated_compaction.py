@@ -19,6 +19,8 @@ from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 from unit.broker.replication.test_replica_manager import cut_off, led, manager, partition, replica, simulated, topic
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {
     "cleanup_policy": "compact",
     "segment_bytes": "400",
@@ -125,7 +127,6 @@ every_form = pytest.mark.parametrize("form", ["deleted key", "aborted record", "
 
 
 @every_form
-@pytest.mark.slow
 def test_rule_41_tombstones_and_markers_wait_for_a_replica_that_is_away(
     form: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -270,7 +271,6 @@ def damage(story: Story, number: int, offset: int) -> None:
 
 @every_form
 @pytest.mark.parametrize("number", [1, 3], ids=["the leader", "a follower"])
-@pytest.mark.slow
 def test_rule_41_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str, number: int) -> None:
     async def test(story: Story) -> None:
         await with_one_behind(story, number)

@@ -12,6 +12,8 @@ from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 from unit.broker.replication.test_replica_manager import fetch, led, manager, partition, produce, simulated, topic
 
+pytestmark = pytest.mark.slow
+
 DISK = 10_000_000  # the reserve is a twentieth
 RESERVE = DISK // 20
 ALL = (1, 2, 3)

@@ -175,6 +175,7 @@ def test_rule_36_what_a_leader_deletes_too_early_is_kept_until_it_is_due() -> No
     simulated(test)
 
 
+@pytest.mark.slow
 def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await asyncio.sleep(40)  # the leader's next regular look at retention is minutes away
@@ -275,6 +276,7 @@ def test_rule_36_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_as
     simulated(test)
 
 
+@pytest.mark.slow
 def test_rule_36_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_leads() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
@@ -366,6 +368,7 @@ def test_rule_36_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_rep
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
 def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replicas: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -388,6 +391,7 @@ def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_lead
     simulated(test)
 
 
+@pytest.mark.slow
 def test_rule_36_the_only_replica_waits_if_its_topic_id_does_not_fit() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1,))

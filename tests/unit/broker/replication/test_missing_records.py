@@ -64,6 +64,7 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [0, 1])
 @pytest.mark.parametrize("tail", [3, 1, 0], ids=["by a tail that was never committed", "in part", "by new records"])
 def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(tail: int, restarts: int) -> None:
@@ -181,6 +182,7 @@ def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, .
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
 def test_rule_40_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:

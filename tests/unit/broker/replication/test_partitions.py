@@ -140,6 +140,7 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
     simulated(test)
 
 
+@pytest.mark.slow
 def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_is_there() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         found = manager(cluster, 1).partitions

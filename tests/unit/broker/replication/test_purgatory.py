@@ -102,6 +102,7 @@ def test_rule_16_what_times_out_is_unknown_and_what_was_decided_stays() -> None:
     assert done.produces == [[ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]]
 
 
+@pytest.mark.slow
 def test_a_request_that_has_given_up_does_not_pile_up_while_the_high_watermark_stands_still() -> None:
     done, queue = Done(), ProduceQueue()
     last = WaitingProduce(1, done.produce)

@@ -706,6 +706,7 @@ def test_flush_messages_holds_when_it_is_set_later_and_for_what_is_prepared_asid
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("slow_disks")
 def test_a_follower_that_flushes_first_goes_on_where_its_leader_and_epoch_are_others_by_then() -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -816,6 +817,7 @@ def test_rule_4_a_replica_that_could_not_finish_starting_over_has_its_high_water
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("operation", "path_end"), [("open", "00000000000000000003.log"), ("sync_folder", "t-0")])
 def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(operation: str, path_end: str) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -1009,6 +1011,7 @@ def test_a_corrupt_segment_is_never_served_and_is_repaired(bit: int) -> None:
     simulated(test)
 
 
+@pytest.mark.slow
 def test_rule_19_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

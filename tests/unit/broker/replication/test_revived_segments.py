@@ -10,6 +10,8 @@ from klamm.broker.log.offset_gaps import OFFSET_GAPS
 from unit.broker.replication.test_coordinated_compaction import SETTINGS, Story, told
 from unit.broker.replication.test_replica_manager import led, partition, replica, topic
 
+pytestmark = pytest.mark.slow
+
 
 async def put_back(story: Story, number: int, copy: str, keys: int = 4, *, stops_last: bool = False) -> None:
     """Leaves the broker stopped, with the old files over its own. With more than 4 keys, the first segments are

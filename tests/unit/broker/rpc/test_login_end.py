@@ -287,6 +287,7 @@ def test_a_stream_is_not_replaced_while_a_request_on_it_has_no_response(tmp_path
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acks", [0, 1])
 @pytest.mark.parametrize("has_stream", [False, True])
 def test_a_producer_loses_nothing_when_its_password_is_set_again(acks: int, has_stream: bool, tmp_path: Path) -> None:
@@ -310,6 +311,7 @@ def test_a_producer_loses_nothing_when_its_password_is_set_again(acks: int, has_
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["during the next login", "before the next stream", "provider fails"])
 def test_a_producer_loses_nothing_when_its_next_login_is_disturbed(
     moment: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -339,6 +341,7 @@ def test_a_producer_loses_nothing_when_its_next_login_is_disturbed(
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 def test_a_producer_loses_nothing_when_a_quota_holds_it_back_beyond_its_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -429,6 +432,7 @@ def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["the user is removed", "its time is over"])
 def test_the_session_of_a_producer_ends_with_its_login_and_aborts_nothing(
     why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -184,6 +184,7 @@ def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypa
     run(tmp_path, ListenerSecurity(sasl=settings), test, password=None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", ["controllers", "provider"])
 def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     down: str, monkeypatch: pytest.MonkeyPatch
@@ -244,6 +245,7 @@ def test_a_wrong_password_is_reported_as_such(tmp_path: Path) -> None:
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_users_can_change_and_remove_their_own_password(mechanism: str, tmp_path: Path) -> None:
     """With the first change, the login of the client that makes it ends. The old password must not stay anywhere."""
@@ -312,6 +314,7 @@ def test_nothing_is_read_from_an_unauthenticated_client(method: str, tmp_path: P
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 def test_a_refused_request_is_not_kept(tmp_path: Path) -> None:
     """Python's collector comes only after thousands of calls, and each request may have 32 MiB."""
 

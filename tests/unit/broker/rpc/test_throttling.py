@@ -96,6 +96,7 @@ def test_a_higher_quota_ends_the_wait() -> None:
     run_virtual(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_seconds", [1, 5, 30])
 def test_consumers_that_share_a_quota_take_turns_and_keep_to_it(batch_seconds: int) -> None:
     """A first batch is sent whole, however many seconds of the quota it is worth."""

@@ -101,6 +101,7 @@ async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Sha
     assert (it.store.calls, it.store.snapshots) == (["write"], {it.partition(): Snapshot(3)})
 
 
+@pytest.mark.slow
 @with_share_leader()
 async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(it: ShareLeader) -> None:
     member = it.member("a")

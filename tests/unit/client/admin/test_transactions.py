@@ -75,6 +75,7 @@ def test_fencing_aborts_the_transaction_and_stops_its_producer(
         dead.commit_transaction()
 
 
+@pytest.mark.slow
 def test_a_transaction_that_no_coordinator_knows_can_be_aborted(
     cluster: FakeCluster, admin: Admin, dead: Producer
 ) -> None:
@@ -91,6 +92,7 @@ def test_a_transaction_that_no_coordinator_knows_can_be_aborted(
             impatient.abort_transaction(AbortTransactionSpec(TopicPartition("missing", 0), 1, 0))
 
 
+@pytest.mark.slow
 def test_b8_the_command_line_names_who_keeps_readers_waiting(cluster: FakeCluster, dead: Producer) -> None:
     shown = klamm("transactions", "find-hanging", cluster=cluster)
     assert shown.exit_code == 0, shown.output
@@ -181,6 +183,7 @@ def test_produce_writes_all_lines_or_none(cluster: FakeCluster) -> None:
     assert klamm("consume", "orders", "--isolation-level", "all", cluster=cluster).exit_code == 2
 
 
+@pytest.mark.slow
 def test_blocking_clients_read_process_and_write(cluster: FakeCluster) -> None:
     cluster.create_topic("invoices", 1)
     servers = cluster.bootstrap_servers

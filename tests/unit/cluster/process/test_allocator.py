@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 MEGABYTES_A_TURN = 6
 TURNS = 200
 
@@ -76,7 +78,6 @@ def test_memory_that_a_thread_has_freed_is_given_back() -> None:
     assert at_first >= 19 and later <= 3
 
 
-@pytest.mark.slow
 def test_what_the_environment_says_of_the_allocator_stays() -> None:
     took_effect, _ = run(MALLOC_TRIM_THRESHOLD_="65536")
     assert not took_effect

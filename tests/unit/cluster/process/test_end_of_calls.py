@@ -9,7 +9,10 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
+import pytest
 from klamm.cluster.process.node_main import run_to_the_end
+
+pytestmark = pytest.mark.slow
 
 
 async def stop_during_a_call(turns: int) -> int:

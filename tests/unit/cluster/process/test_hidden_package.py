@@ -9,6 +9,8 @@ import sys
 import pytest
 from klamm.cluster.process.hidden_package import hidden_package
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_package_is_hidden_only_within_the_block(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "colorsys", raising=False)

@@ -56,6 +56,7 @@ def test_a_very_long_message_is_cut() -> None:
     assert text.endswith("g... (1000006 characters)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", [False, True])
 def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
     """The output may go to a file on a full disk, which must not end the node."""
@@ -65,6 +66,7 @@ def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
         assert subprocess.run(command, stdout=full, check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_quiet_log_still_has_the_audit_trail() -> None:
     """Many containers ask for the level WARN."""
     program = (

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 import pytest
 from klamm.cluster.process.long_lived import FEWEST, LongLivedReplicas
 
+pytestmark = pytest.mark.slow
+
 
 class Replica:
     """Refers to itself, as a log and its parts refer to each other."""
@@ -56,7 +58,6 @@ def test_what_is_there_is_passed_over_and_again_when_there_is_much_more() -> Non
     assert ids.isdisjoint(map(id, gc.get_objects()))
 
 
-@pytest.mark.slow
 def test_what_replicas_that_went_leave_behind_is_collected() -> None:
     replicas = LongLivedReplicas()
     replica = Replica()

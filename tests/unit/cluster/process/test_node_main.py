@@ -6,8 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from klamm import __version__
 from klamm.proto.build_info import BUILD, VERSION_LINE
+
+pytestmark = pytest.mark.slow
 
 NODE = """
 import argparse, asyncio, sys

@@ -24,6 +24,8 @@ from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
 from klamm.schemas.registry_client import RegistrySettings
 from klamm.schemas.wire_format import frame
 
+pytestmark = pytest.mark.slow
+
 CUSTOMER = {"type": "record", "name": "Customer", "fields": [{"name": "email", "type": "string"}]}
 GUID = "00010203-0405-0607-0809-0a0b0c0d0e0f"
 CHAIN = {"type": "record", "name": "Chain", "fields": [{"name": "next", "type": ["null", "Chain"]}]}
@@ -153,7 +155,6 @@ def test_keys_and_values_of_a_registry(settings: RegistrySettings) -> None:
     assert first.key.link == "/schemas/ids/1?subject=customers-key"
 
 
-@pytest.mark.slow
 def test_bombs_and_unusable_schemas_harm_only_their_own_records(settings: RegistrySettings) -> None:
     billions = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x7f\0"  # the length of a list of nothings
     bad = [frame(10, billions), frame(11, b"\x02" * 500_000), frame(5, b"[" * 500_000), frame(12, b""), frame(13, b"")]

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from klamm.controller.decisions.state import ControllerState, apply
 from klamm.proto.command_pb2 import Command
 from simulator.old_journals import digest_of, read
+
+pytestmark = pytest.mark.slow
 
 JOURNALS = Path(__file__).with_name("old_journals.bin")
 

@@ -45,6 +45,7 @@ def test_a_command_of_a_newer_version_is_not_decided_by_the_rules_of_this_one() 
     assert machine.image.end_offset == 0
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_wanted_after_as_many_records_as_it_would_have() -> None:
     cluster, machine = cluster_of(1, 2, 3), MetadataStateMachine(MetadataLog())
     machine.restore(cluster.state.snapshot())
@@ -228,6 +229,7 @@ print(state.snapshot().hex())
 """
 
 
+@pytest.mark.slow
 def test_another_process_with_other_hashes_makes_the_same_state(monkeypatch: pytest.MonkeyPatch) -> None:
     commands: list[bytes] = []
     send = MetadataCluster.send

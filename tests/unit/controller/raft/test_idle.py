@@ -11,6 +11,8 @@ from klamm.controller.raft.node import RaftNode
 from simulator.worlds.quorum import QuorumWorld
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, Quorum, run_quorum
 
+pytestmark = pytest.mark.slow
+
 HEARTBEATS = 100
 REST_SECONDS = 0.3
 

@@ -87,6 +87,7 @@ def test_rule_25_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed:
     assert reopen(disk) == found
 
 
+@pytest.mark.slow
 def test_a_torn_end_that_was_never_synced_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
@@ -118,6 +119,7 @@ def test_a_cut_end_takes_new_entries() -> None:
     assert reopen(disk) == opened[:]
 
 
+@pytest.mark.slow
 def test_rule_25_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)

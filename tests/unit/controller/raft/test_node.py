@@ -90,6 +90,7 @@ def test_a_follower_says_who_leads(tmp_path: Path) -> None:
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_the_leader_dies_and_another_takes_over_with_all_that_was_acked(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -109,6 +110,7 @@ def test_the_leader_dies_and_another_takes_over_with_all_that_was_acked(tmp_path
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_everything_is_there_after_a_restart_of_all_and_with_snapshots(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -130,6 +132,7 @@ def test_everything_is_there_after_a_restart_of_all_and_with_snapshots(tmp_path:
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_leadership_is_announced_once_all_before_it_is_applied(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -161,6 +164,7 @@ def test_leadership_is_announced_once_all_before_it_is_applied(tmp_path: Path) -
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_command_without_a_majority_has_an_unknown_outcome_and_the_leader_steps_down(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -194,6 +198,7 @@ def test_a_single_controller_is_a_quorum(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
+@pytest.mark.slow
 def test_a_wiped_controller_waits_for_the_operator_and_comes_back(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -351,6 +356,7 @@ def test_a_node_on_a_full_disk_leaves_the_quorum_and_comes_back_by_itself(tmp_pa
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_the_only_controller_goes_on_when_its_disk_has_space_again(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         disk = FullDisk()
@@ -419,6 +425,7 @@ def test_a_state_machine_that_raises_stops_the_node(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
+@pytest.mark.slow
 def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -472,6 +479,7 @@ def test_two_quorums_do_not_mix(tmp_path: Path) -> None:
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_controller_that_was_told_of_other_voters_takes_no_part(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -77,6 +77,7 @@ class _DyingDisk(MemoryDisk):
         super().move(source, target)
 
 
+@pytest.mark.slow
 def test_rule_43_a_recovery_that_is_interrupted_anywhere_can_be_repeated() -> None:
     for operations in count():
         disk = _DyingDisk(Random(operations))

@@ -15,6 +15,8 @@ from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
+pytestmark = pytest.mark.slow
+
 DEPLOY = ROOT / "deploy"
 
 

@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from klamm.deploy.image import health
 
+pytestmark = pytest.mark.slow
+
 
 class Node(BaseHTTPRequestHandler):
     """Ready or not."""

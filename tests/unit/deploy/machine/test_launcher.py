@@ -121,6 +121,7 @@ def test_an_idle_launcher_gives_its_memory_back_and_still_reports_exit_codes(
     launcher.end()
 
 
+@pytest.mark.slow
 def test_nodes_outlive_a_killed_launcher_and_the_next_start_makes_another(
     launcher: SharedLauncher, tmp_path: Path
 ) -> None:
@@ -138,6 +139,7 @@ def test_nodes_outlive_a_killed_launcher_and_the_next_start_makes_another(
     assert other.wait() == -signal.SIGKILL
 
 
+@pytest.mark.slow
 def test_nodes_inherit_what_the_program_has_changed_since_the_launcher_began(
     launcher: SharedLauncher, tmp_path: Path
 ) -> None:
@@ -217,5 +219,6 @@ def test_it_ends_with_a_killed_program() -> None:
     wait_for(lambda: process_start_time(pid) is None)
 
 
+@pytest.mark.slow
 def test_it_does_not_belong_to_a_fork_of_the_program(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-c", FORKS], cwd=tmp_path, env=ENVIRONMENT, check=True)

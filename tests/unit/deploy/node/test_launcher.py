@@ -16,6 +16,8 @@ import pytest
 from harness.described_process.__main__ import EXIT_CODE
 from klamm.deploy.machine.launch_order import LaunchOrder
 
+pytestmark = pytest.mark.slow
+
 TESTS = Path(__file__).parents[3]
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(TESTS), "GRPC_VERBOSITY": "ERROR"}
 LAUNCHER = ["-m", "klamm.deploy.node.launcher"]
@@ -111,7 +113,6 @@ def test_a_launcher_with_a_thread_refuses_to_fork(tmp_path: Path) -> None:
             assert not stdout.read()
 
 
-@pytest.mark.slow
 def test_the_modules_of_nodes_start_no_thread_and_draw_nothing_when_they_are_imported() -> None:
     done = subprocess.run([sys.executable, "-P", "-c", HOLDS_DICE], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["1"], "all nodes of a cluster would draw the same numbers"

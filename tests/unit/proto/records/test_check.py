@@ -188,6 +188,7 @@ def test_records_of_one_size_are_read_at_once() -> None:
     assert RecordCheck(data, 20_000).read_on(20)
 
 
+@pytest.mark.slow
 def test_short_rows_and_headers_count_in_a_step() -> None:
     """A broker serves other requests between two steps, so none of them may take long."""
     headers = b"".join(record(number, headers=[(b"h", b"")] * 900) for number in range(200))

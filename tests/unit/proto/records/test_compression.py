@@ -24,6 +24,7 @@ def test_what_was_compressed_comes_back_up_to_the_bound(codec: int) -> None:
             decompress(data, codec, bound)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS, ids=COMPRESSION_NAMES[1:])
 def test_a_bomb_takes_no_more_memory_than_is_allowed(codec: int) -> None:
     bomb = compress(bytes(1 << 25), codec)

@@ -104,6 +104,7 @@ def verdict(found: list[Difference]) -> str:
     return "no" if any(each.is_incompatible for each in found) else "hazard" if found else "yes"
 
 
+@pytest.mark.slow
 def test_the_table_of_the_page_is_true() -> None:
     section = (
         (ROOT / "docs/reference/schema-compatibility.md").read_text().split("\n## JSON Schema\n")[1].split("\n## ")[0]

@@ -8,6 +8,8 @@ import sys
 import pytest
 from klamm.transport.tls.authority import CertificateAuthority
 
+pytestmark = pytest.mark.slow
+
 NOW_S = 1_800_000_000
 PROGRAM = """
 import sys

@@ -16,6 +16,8 @@ from klamm.transport.tls.certificates import Certificates, TlsFiles
 from klamm.transport.tls.names import certificate_names
 from klamm.transport.tls.ssl_contexts import ServerContexts, client_context
 
+pytestmark = pytest.mark.slow
+
 NOW_S = time.time()
 OLD_CA = CertificateAuthority.create("Old CA", NOW_S)
 NEW_CA = CertificateAuthority.create("New CA", NOW_S)

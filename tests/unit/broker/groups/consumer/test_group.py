@@ -527,6 +527,7 @@ def test_a_member_that_does_not_revoke_is_fenced_though_the_first_try_could_not_
     assert assigned(test.beat("b", 2)) == {"t": [0, 1]}
 
 
+@pytest.mark.slow
 def test_members_whose_sessions_end_together_are_fenced_in_batches_that_the_log_takes() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
     for number in range(300):
@@ -547,6 +548,7 @@ def test_members_whose_sessions_end_together_are_fenced_in_batches_that_the_log_
     assert test.group.state is GroupState.EMPTY
 
 
+@pytest.mark.slow
 def test_where_nothing_can_be_written_only_one_batch_is_tried_at_a_time() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
     for number in range(300):

@@ -102,6 +102,7 @@ def test_the_time_is_checked_after_each_name(monkeypatch: pytest.MonkeyPatch) ->
     assert len(matched) == 1
 
 
+@pytest.mark.slow
 def test_honest_expressions_cost_little_however_many_topics_there_are() -> None:
     names = [f"com.example.production.eu-1.{number % 97}.orders-and-payments.v{number}" for number in range(10_000)]
     some = names[::100]
@@ -147,6 +148,7 @@ def _random_pattern(dice: random.Random, depth: int) -> str:
     return f"({inner})" if kind == 4 else inner + dice.choice(atoms)
 
 
+@pytest.mark.slow
 def test_it_agrees_with_python_where_both_know_the_syntax() -> None:
     dice = random.Random(848)
     names = ["".join(dice.choices("ab1_.-A", k=dice.randrange(1, 6))) for _ in range(200)]

@@ -277,6 +277,7 @@ def delete_command(name: str) -> Any:
     return DeleteTopicsCommand(topics=[TopicReference(name=name)])
 
 
+@pytest.mark.slow
 def test_thousands_of_topics_do_not_hold_up_others() -> None:
     cluster = cluster_of(1)
     cluster.create_topic("a", 1, 1)

@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any
 from uuid import UUID
 
+import pytest
 from harness import access_rights
 from harness.kafka_client import KafkaClient, part
 from harness.kafka_listener import Serving, serving, soon
@@ -260,6 +261,7 @@ async def test_errors_of_partitions_name_the_leader(it: ShareLeader) -> None:
         assert errors(await member.fetch(share_session_epoch=0)) == [ErrorCode.unknown_topic_id]
 
 
+@pytest.mark.slow
 @with_share_leader(authorization=Authorization(enabled=True))
 async def test_rights_are_checked_at_each_request_and_after_a_wait(it: ShareLeader) -> None:
     group = access_rights.entry(Operation.READ, ResourceType.GROUP, GROUP)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
 from harness.kafka_client import produce_one
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does
 from harness.strange_batches import COMPACTED, INVALID_RECORD, INVALID_TIMESTAMP, NONE, STRANGE, batch, record
@@ -24,6 +25,7 @@ def stored(broker: OneBroker, topic: str, offset: int) -> bytes:
     return bytes(data[position : position + header.size_bytes])
 
 
+@pytest.mark.slow
 def test_each_batch_is_answered_as_kafka_answers_it(tmp_path: Path) -> None:
     async def main() -> None:
         async with one_broker(tmp_path) as (broker, served), served.client() as client:

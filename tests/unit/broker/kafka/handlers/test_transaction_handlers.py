@@ -213,6 +213,7 @@ def test_markers_are_written_and_answered_in_the_order_of_the_request(version: i
     ]
 
 
+@pytest.mark.slow
 def test_markers_that_no_log_could_hold_are_refused() -> None:
     made, _ = handlers()
     marker = {"producer_id": 5, "transaction_result": True, "coordinator_epoch": 0}

@@ -619,6 +619,7 @@ def test_rule_18_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(pow
 # -- changes of the log while it is cleaned
 
 
+@pytest.mark.slow
 def test_whatever_is_done_to_the_log_during_a_swap_wins() -> None:
     """The log is truncated, emptied or shortened by retention between the steps of a swap, with a crash after each."""
     for change in ("truncate", "start over", "retain", "delete", "append"):

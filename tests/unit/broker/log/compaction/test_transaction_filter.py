@@ -288,6 +288,7 @@ def test_rule_18_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power
     assert steps > 30
 
 
+@pytest.mark.slow
 def test_the_records_of_a_million_aborted_transactions_are_known_a_few_at_a_time() -> None:
     count = 100_000
     transactions = ((AbortMarker(number % 50, 2 * number, 2 * number + 1, 2 * number + 2)) for number in range(count))

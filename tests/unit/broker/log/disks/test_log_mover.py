@@ -87,6 +87,7 @@ def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_old_seg
     run_virtual(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loses_power", [False, True])
 def test_rule_46_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_power: bool) -> None:
     async def crashes(before: FakeFileSystem, changes: int) -> bool:

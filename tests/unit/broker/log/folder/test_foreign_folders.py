@@ -282,6 +282,7 @@ def test_an_older_version_may_have_lost_the_cut_of_its_epochs_in_a_power_cut() -
     assert start_of(opened(disk)) == (3, 3, 12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_checked_file", [False, True])
 def test_a_power_cut_during_the_first_checkpoint_of_a_log_raises_no_doubt(has_checked_file: bool) -> None:
     for changes in count():

@@ -105,6 +105,7 @@ def test_a_start_that_takes_long_tells_how_far_it_is(place: Place) -> None:
     assert {count for _, count in progress} == {4}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("blocks_per_log", "wait_ms", "in_threads"), [(0, 1_000, 0), (8, 0, 0), (8, 1_000, 70)])
 def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
     place: Place, monkeypatch: pytest.MonkeyPatch, blocks_per_log: int, wait_ms: int, in_threads: int
@@ -150,6 +151,7 @@ def test_rule_19_a_log_that_is_shorter_than_at_the_clean_stop_makes_the_stop_unc
         assert opened((damaged, place[1])).previous_broker_epoch is None
 
 
+@pytest.mark.slow
 def test_torn_checkpoints_lose_nothing(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
@@ -201,6 +203,7 @@ def test_the_high_watermark_survives(place: Place) -> None:
     assert again.logs.high_watermark(KEY) == 9
 
 
+@pytest.mark.slow
 def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
     manager = LogManager.open(tmp_path, node_id=BrokerId(1), clock=FakeClock())
     code = f"""

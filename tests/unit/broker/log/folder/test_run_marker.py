@@ -141,6 +141,7 @@ def test_rule_19_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callab
     assert opened(disk).killed_broker_epoch == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clean", [False, True])
 def test_rule_19_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
     whole = FakeFileSystem()

@@ -85,6 +85,7 @@ def test_a_truncation_removes_a_snapshot_whose_writing_failed_at_the_last_step()
     assert snapshots(disk) == []
 
 
+@pytest.mark.slow
 def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading a header takes microseconds, and eight megabytes of the smallest batches have a hundred thousand."""
     monkeypatch.undo()

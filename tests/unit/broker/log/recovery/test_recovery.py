@@ -174,6 +174,7 @@ def test_rule_18_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_
             assert content(log, hole.end_offset) == content(expected, hole.end_offset)
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_is_never_served() -> None:
     whole, _ = _expected()
     disk = FakeFileSystem()
@@ -386,6 +387,7 @@ def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
     assert log.offset_for_timestamp(newest[0]) == newest
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     whole, log, _ = _indexed_log()
     size = len(_index_entries(log)) * 8

@@ -21,6 +21,8 @@ from klamm.proto.identifiers import BrokerId, Offset
 from klamm.proto.records.batch import batches
 from simulator.worlds.replicas import ReplicaWorld
 
+pytestmark = pytest.mark.slow
+
 COUNT = 10
 SIZE = len(record_batch([b"value"]))
 

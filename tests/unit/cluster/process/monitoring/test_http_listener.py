@@ -120,6 +120,7 @@ def test_damaged_requests_harm_nobody_else(damaged: bytes) -> None:
     run(Node(), test)
 
 
+@pytest.mark.slow
 def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """They cannot keep Prometheus away for longer than a request may take."""
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 0.1)
