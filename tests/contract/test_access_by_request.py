@@ -22,6 +22,7 @@ def test_no_api_is_forgotten() -> None:
     assert {row.api for row in KAFKA_REQUESTS} == {api.name for api in APIS.values()}
 
 
+@pytest.mark.full
 def test_the_page_shows_what_comes_back() -> None:
     with new_cluster() as cluster:
         over_kafka, over_grpc = asyncio.run(outcomes_of_klamm(cluster))

@@ -45,7 +45,11 @@ from klamm.proto.errors import NodeNotReadyError
 from klamm.proto.identifiers import Offset, ProducerId
 from klamm.proto.identifiers import TopicPartition as KlammPartition
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 REWRITTEN = re.compile(r".*-checkpoint(\.tmp)?|(?!idle-).*-\d+(\.\w+-delete)?")
 """What Kafka itself changes: checkpoints, and all logs but one. It compacts or deletes the topics of other tests."""

@@ -8,7 +8,11 @@ import pytest
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

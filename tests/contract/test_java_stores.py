@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from klamm.transport.tls.certificates import Certificates, TlsFiles
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="needs Java's keytool")
 def test_jks_of_keytool_is_read(tmp_path: Path) -> None:

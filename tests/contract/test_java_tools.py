@@ -19,7 +19,11 @@ from klamm.client.producer import Producer as KlammProducer
 from klamm.client.structs import ConfigResource, ConfigResourceType, NewTopic
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 KEYED = ("--reader-property", "parse.key=true", "--reader-property", "key.separator=:")
 

@@ -13,7 +13,11 @@ from integration.controller_processes import ControllerProcess
 from klamm.controller import format as format_command
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 
 @pytest.fixture(scope="module")

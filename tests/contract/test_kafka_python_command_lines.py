@@ -32,6 +32,7 @@ def admin(servers: str, *arguments: str) -> object:
     return json.loads(run("admin", servers, "--format", "json", *arguments))
 
 
+@pytest.mark.full
 def test_topics(three_servers: str, klamm_cluster: LocalCluster, name: str) -> None:
     admin(three_servers, "topics", "create", "-t", name, "--num-partitions", "2", "--replication-factor", "1")
     wait_until_known_everywhere(klamm_cluster)

@@ -10,7 +10,11 @@ from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROU
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, validate
 from klamm.deploy.node.config import CombinedConfig
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 PROGRAM = SERVER.with_name("SettingNames.java")
 

@@ -26,7 +26,11 @@ from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 WORD_COUNT = STREAMS / "WordCount.java"
 LINES = 300

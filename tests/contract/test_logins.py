@@ -254,6 +254,7 @@ def test_kcat(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     assert read.stdout == b"1\n"
 
 
+@pytest.mark.full
 def test_kafkas_tools_add_a_user_who_can_log_in_at_once(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     try:
         tools = KafkaTools()

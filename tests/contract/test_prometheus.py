@@ -172,6 +172,7 @@ def test_every_panel_of_our_dashboard_has_data(prometheus: Prometheus) -> None:
     assert prometheus.lacks(queries) == []
 
 
+@pytest.mark.full
 def test_the_query_for_an_autoscaler_finds_the_jobs_of_a_queue_without_workers(prometheus: Prometheus) -> None:
     [trigger] = yaml.safe_load(sample("queues-keda"))["triggers"]
     assert prometheus.lacks([f"{trigger['metadata']['query']} > 0"]) == []
@@ -188,6 +189,7 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
     wait_for(are_silent)
 
 
+@pytest.mark.full(keep=2)
 @pytest.mark.parametrize(
     ("series", "values", "alert"),
     [

@@ -76,6 +76,7 @@ def test_aiokafka(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_java(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
     try:
         tools = KafkaTools()

@@ -14,7 +14,11 @@ from contract.kafka_clients import NEVER_FENCED_ALIVE, create_topic
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.timeout(400),
+    pytest.mark.full,
+]  # Maven may have to bring the jars first
 
 RECORDS = 15_000
 TRANSACTION_MS_MAX = 15_000

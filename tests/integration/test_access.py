@@ -92,6 +92,7 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
     assert "There are no users" in klamm(cluster, "users", "list")
 
 
+@pytest.mark.full
 def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> None:
     user = klamm(cluster, *shlex.split(sample("logins-user"))[1:], answer="a-long-secret\n")
     klamm(cluster, "users", "delete", "ann")
@@ -102,6 +103,7 @@ def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> 
         assert row in " ".join(listed.split())
 
 
+@pytest.mark.full
 def test_quotas_are_set_listed_and_deleted(cluster: LocalCluster) -> None:
     def quotas(command: str, code: int = 0) -> str:
         return " ".join(klamm(cluster, "quotas", *shlex.split(command), code=code).split())

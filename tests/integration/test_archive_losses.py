@@ -174,6 +174,7 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     assert settings_of(admin, topic)["retention.ms"] == "-1"
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize(("kept_ms", "is_reported"), [("1", True), ("86400000", False)])
 def test_both_commands_report_tombstones_that_may_be_gone(
     kept_ms: str, is_reported: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

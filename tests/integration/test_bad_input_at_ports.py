@@ -204,6 +204,7 @@ def _while_served(cluster: LocalCluster, seconds: float, check: Callable[[], Non
         check()
 
 
+@pytest.mark.full
 def test_a_produce_stream_whose_answers_are_never_read(cluster: LocalCluster) -> None:
     """The broker stops reading such a client, by the transport's own flow control, and keeps a bounded rest."""
     # The long topic names make every answer large: it is the answers that the client leaves unread.

@@ -199,6 +199,7 @@ def test_rule_25_a_missing_file_stops_the_controller_with_its_name(cluster: Loca
     _change_metadata(cluster, 1)
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("tail", [b"\xff" * 20, b"\x10\0\0\0" + bytes(30) + b"\1" * 5_000])
 def test_rule_18_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, victim: str, tail: bytes) -> None:
     path = cluster.layout.node(victim).data_folder / JOURNAL

@@ -197,6 +197,7 @@ def _flip(path: Path, where: str) -> int:
     return header.base_offset
 
 
+@pytest.mark.full(keep=2)
 @pytest.mark.parametrize("where", ["head", "middle", "tail"])
 @pytest.mark.parametrize("stop", ["stopped", "killed"])
 def test_rule_18_a_bit_flipped_while_the_broker_was_down(

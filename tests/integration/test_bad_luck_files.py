@@ -128,6 +128,7 @@ def _end(cluster: LocalCluster, clean: bool) -> None:
         cluster.kill(1)
 
 
+@pytest.mark.full(keep=2)
 @pytest.mark.parametrize(
     ("damage", "clean"),
     [

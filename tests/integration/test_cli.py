@@ -94,6 +94,7 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
     assert not (shell.folder / ".klamm").exists()
 
 
+@pytest.mark.full
 def test_parts_that_are_down_are_named_with_the_way_to_start_them(shell: Shell) -> None:
     shell.up()
     assert "klamm broker start 2" in shell.run("broker", "kill", "2")
@@ -117,6 +118,7 @@ def test_parts_that_are_down_are_named_with_the_way_to_start_them(shell: Shell) 
     assert "no node 'broker-7'" in shell.run("broker", "kill", "7", code=2)
 
 
+@pytest.mark.full
 def test_wiped_controller_is_readmitted(shell: Shell) -> None:
     shell.up("--brokers", "1")
     shell.run("controller", "kill", "3")
@@ -127,6 +129,7 @@ def test_wiped_controller_is_readmitted(shell: Shell) -> None:
     wait_for(lambda: "not healthy" not in shell.run("status", code=None), timeout_s=60)
 
 
+@pytest.mark.full
 def test_a_port_in_use_is_named_with_its_process(shell: Shell) -> None:
     small = ("--brokers", "2", "--controllers", "1")
     with socket.socket() as other:

@@ -12,7 +12,7 @@ import pytest
 from harness.samples import run_shell, sample
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 IMITATION = Path(__file__).parent.parent / "packaging" / "imitation" / "windows"
 

@@ -16,7 +16,7 @@ from harness.kafka_client import KafkaClient
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 CALL_SECONDS = 60.0
 GROUP = "workers"

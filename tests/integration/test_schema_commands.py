@@ -285,6 +285,7 @@ def test_an_import_knows_that_validation_is_on_by_default() -> None:
         assert other.export()["configs"][""]["validateNewSchemas"] is False
 
 
+@pytest.mark.full
 def test_a_backup_brings_schemas_back_after_compaction(shell: Shell) -> None:
     eager = {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
     with Admin(bootstrap_servers=shell.cluster.bootstrap_servers) as admin:

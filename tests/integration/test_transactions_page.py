@@ -17,6 +17,7 @@ pytestmark = pytest.mark.integration
 PROGRAMS = [sample("transactions-sdk"), sample("transactions-confluent")]
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("program", PROGRAMS, ids=["klamm", "confluent_kafka"])
 def test_each_order_gets_one_invoice(program: str) -> None:
     with LocalCluster(brokers=1, controllers=1) as cluster:
@@ -100,6 +101,7 @@ def run_with_aiokafka(klamm: Kit, name: str = "billing-1") -> None:
     klamm.run([sys.executable, "-c", sample("transactions-aiokafka", own)])
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("fault", ["refusal", "crash"])
 def test_a_program_with_aiokafka_survives(klamm: Kit, fault: str) -> None:
     klamm.topic("orders").seed(["1", "2"])

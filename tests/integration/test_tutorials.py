@@ -16,7 +16,7 @@ from harness.klamm_command import KLAMM
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 class Reader:

@@ -208,6 +208,7 @@ def test_a_share_group_takes_jobs_from_all_workers(nodes: Nodes) -> None:
     assert sorted(done) == list(range(PARTITIONS))
 
 
+@pytest.mark.full
 def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Nodes) -> None:
     with Load(nodes, "ends"):
         worker = nodes.worker(1)
@@ -225,6 +226,7 @@ def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Node
         nodes.wait_until_ready()
 
 
+@pytest.mark.full
 def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
     def restart(workers: int) -> None:
         children = _children(nodes.processes[3])

@@ -14,7 +14,7 @@ from harness.sample_project import write_files
 from harness.samples import sample
 
 # The time-out allows for downloads.
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.full]
 
 
 def test_rule_3_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:

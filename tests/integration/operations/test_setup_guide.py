@@ -23,6 +23,7 @@ pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(sys.platform != "linux", reason="needs further loopback addresses"),
     pytest.mark.timeout(400),
+    pytest.mark.full,
 ]
 
 HEALTHY = "The cluster is healthy."

@@ -64,6 +64,7 @@ def run_pytest(*arguments: object, cwd: Path, **variables: str) -> str:
     return run(sys.executable, "-m", "pytest", *options, *arguments, cwd=cwd, **variables).stdout
 
 
+@pytest.mark.full
 def test_the_shop_passes_its_tests() -> None:
     assert "3 passed" in run_pytest("--klamm-explore-seconds", "0", cwd=SHOP)
 
@@ -72,6 +73,7 @@ def test_the_shop_fails_with_a_planted_bug() -> None:
     assert "has 2 charges" in run_pytest("-k", "crash_before", cwd=SHOP, SHOP_BUG="double_charge")
 
 
+@pytest.mark.full
 def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_path: Path) -> None:
     (tmp_path / "test_cases.py").write_text(CASES)
     output = run_pytest("-rN", cwd=tmp_path)  # where CI is set, the summary would repeat each message in full
@@ -82,6 +84,7 @@ def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_pat
     assert output.count("MODULE ENDED") == 1 and "3 failed, 1 passed, 1 error" in output
 
 
+@pytest.mark.full
 def test_check_prints_the_cause_as_a_command(tmp_path: Path) -> None:
     (tmp_path / "producer.py").write_text(PRODUCER)
     own = {"klamm check": "klamm check --brokers 1 --env BROKERS", "go test -count=1 ./...": "python producer.py"}

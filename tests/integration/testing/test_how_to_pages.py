@@ -60,6 +60,7 @@ def test_the_checks_of_requests_and_results_hold_until_a_row_is_doubled(klamm: K
             exec(sample("explorer-checks"), {"klamm": klamm, "database": database})
 
 
+@pytest.mark.full
 def test_the_explorer_finds_the_duplicate(tmp_path: Path) -> None:
     write_files(tmp_path, sample("explorer-first"))
     output = run_pytest(tmp_path, "1 failed", "--klamm-brokers=1")

@@ -20,6 +20,7 @@ def test_each_task_takes_less_than_ten_lines() -> None:
     assert [each.name for each in tests if each.end_lineno - each.lineno + 1 >= 10] == []
 
 
+@pytest.mark.full
 @pytest.mark.integration
 def test_some_tasks_work() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "campaigns.kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]

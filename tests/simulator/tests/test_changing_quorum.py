@@ -13,6 +13,7 @@ SEEDS_A_TEST = 25
 SEEDS = 100
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("block", range(SEEDS // SEEDS_A_TEST))
 def test_random_faults_and_changes(block: int) -> None:
     for seed in seeds(block):

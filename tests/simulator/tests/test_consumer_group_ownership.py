@@ -9,6 +9,7 @@ from simulator.worlds.consumer_group import ConsumerGroupWorld
 STEPS = 300
 
 
+@pytest.mark.full(keep=4)
 @pytest.mark.parametrize("seed", range(24))
 def test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes(seed: int) -> None:
     group = ConsumerGroupWorld(seed)

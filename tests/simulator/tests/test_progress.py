@@ -180,6 +180,7 @@ def test_rule_35_transactions_that_stand_still_are_noticed(text: str, bug: Bug) 
         assert_found(bug, 35, text)
 
 
+@pytest.mark.full(keep=1)
 @pytest.mark.parametrize(
     "faults",
     [

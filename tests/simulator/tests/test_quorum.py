@@ -37,6 +37,7 @@ def play(seed: int) -> QuorumWorld:
     return network
 
 
+@pytest.mark.full(keep=2)
 @pytest.mark.parametrize("block", range(SEEDS // SEEDS_A_TEST))
 def test_random_faults(block: int) -> None:
     for seed in seeds(block):

@@ -22,6 +22,7 @@ ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "60"))) if ONE_SEED is None else [int(ONE_SEED)]
 
 
+@pytest.mark.full(keep=8)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rules_1_to_9_and_12_13_17_hold_under_random_faults(seed: int) -> None:
     runs: list[Run] = []

@@ -14,6 +14,7 @@ ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "40"))) if ONE_SEED is None else [int(ONE_SEED)]
 
 
+@pytest.mark.full(keep=8)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rule_23_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved(seed: int) -> None:
     world = play(seed)
