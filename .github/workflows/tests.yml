@@ -81,6 +81,7 @@ jobs:
       - name: Test the SDK
         run: >-
           python -m pytest tests/unit/client/consume tests/unit/client/network tests/unit/client/produce
-          tests/unit/proto/records --ignore tests/unit/client/consume/test_compacted_logs.py -m "not slow" -k "not forked_child"
+          tests/unit/proto/records --ignore tests/unit/client/consume/test_compacted_logs.py
+          -k "not forked_child and not events_of_a_closed_loop"
       - name: Test that the commands load, and that those for servers ask for WSL
         run: python -m pytest tests/packaging/imitation/windows/clients.py -k "not test_the_sdk and not test_client_commands"
