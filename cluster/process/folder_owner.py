@@ -5,8 +5,7 @@ recover, compact and delete Kafka's logs. Therefore Klamm marks its folders, and
 mark, or one that has no data at all:
 
     file               who writes it                         the mark of Klamm
-    meta.properties    a broker, and each node of Kafka      its first line; older versions wrote none, but always the
-                                                             same lines in the same order, without Java's date
+    meta.properties    a broker, and each node of Kafka      its first line
     quorum.properties  a controller                          the file itself, which Kafka does not have
 """
 
@@ -25,7 +24,6 @@ MARK: Final = "# Klamm"
 WORKER_FOLDER: Final = re.compile(r"worker\.[0-9]+")
 """In the folder of a broker. No partition can have such a name."""
 
-_OLDER_FORM: Final = re.compile(r"#\nversion=1\nnode\.id=\d+\ndirectory\.id=[\w-]{22}\n(cluster\.id=\S+\n)?", re.ASCII)
 _KAFKAS: Final = re.compile(r".+-\d+|.+-checkpoint")
 _NO_DATA: Final = re.compile(r"\..*|lost\+found|set-aside-[0-9a-f]{16}|spare-space|(meta|quorum)\.properties.*\.tmp")
 """Hidden files, what file systems create by themselves, what a controller may leave behind, and a mark that a node
@@ -54,7 +52,7 @@ def parse_meta_properties(text: str) -> dict[str, str]:
 
 def is_klamms(meta_properties: str) -> bool:
     """True if a broker of Klamm has written this `meta.properties`."""
-    return meta_properties.startswith(f"{MARK}\n") or _OLDER_FORM.fullmatch(meta_properties) is not None
+    return meta_properties.startswith(f"{MARK}\n")
 
 
 def describe_kafka(meta_properties: str) -> str | None:

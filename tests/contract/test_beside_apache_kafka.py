@@ -194,7 +194,7 @@ def opened(folder: Path, *, clean: bool) -> PartitionLog:
         DescriptorPool(100),
         place,
         LogConfig(segment_bytes=SEGMENT_BYTES),
-        LastRun(clean, had_no_summaries=True),
+        LastRun(clean),
         now_ms=0,
     )
 

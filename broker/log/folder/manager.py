@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from uuid import UUID, uuid4
 
 from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space, remove_if_present
+from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
 from ....cluster.process.folder_owner import META_PROPERTIES
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
@@ -39,7 +39,6 @@ from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
 from ..recovery.loader import LastRun, LogPlace, create_log, load_log
 from ..segments.descriptor_pool import DescriptorPool
-from .checked_checkpoint import CHECKED_CHECKPOINT
 from .checkpointer import Checkpointer
 from .claim import FolderClaim
 from .config import LogManagerConfig
@@ -188,8 +187,6 @@ class LogManager:
             previous_broker_epoch = read_clean_shutdown(file_system, folder)
             run_marker = RunMarker(file_system, folder)
             marked = run_marker.read()
-            if marked.is_older_version:  # it has changed Kafka's checkpoints, and not this one
-                remove_if_present(file_system, f"{folder}/{CHECKED_CHECKPOINT}")
             remove_clean_shutdown(file_system, folder)
             # There is no marker while recovery cuts the logs. If it is killed, the next start must not trust them.
             run_marker.take()

@@ -21,6 +21,9 @@ from ..errors import CorruptFileError, DirectoryFailedError, LogDirectoryError
 
 META_PROPERTIES_COPY: Final = "meta.properties.copy"
 _VERSION: Final = "1"
+_FORMAT_KEY: Final = "klamm.format"
+_FORMAT: Final = "1"
+"""The layout of Klamm's own files in a log directory. A broker refuses a directory with any other."""
 _FOR_TESTS: Final = "test.cluster"
 _BROKER_DIRECTORY_ID: Final = "broker.directory.id"
 _SIBLING: Final = "sibling."
@@ -42,6 +45,7 @@ class MetaProperties:
         lines = [
             MARK,
             f"version={_VERSION}",
+            f"{_FORMAT_KEY}={_FORMAT}",
             f"node.id={self.node_id}",
             f"directory.id={encode_uuid(self.directory_id)}",
         ]
@@ -69,7 +73,7 @@ def read_meta_properties(
 ) -> FoundProperties | None:
     """Returns None if there is no file. With `node_id`, the copy counts only if it is that broker's.
 
-    :raises LogDirectoryError: the file is Apache Kafka's, or it is damaged and there is no copy.
+    :raises LogDirectoryError: the file is Apache Kafka's, names another format, or is damaged and has no copy.
     :raises OSError: the disk failed.
     """
     copy = read_copy(file_system, folder)
@@ -94,7 +98,7 @@ def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
 
 
 def _is_damaged(data: bytes, copy: bytes, folder: str) -> bool:
-    """False for a file that somebody else has written, such as an older version of Klamm."""
+    """False for a valid file that somebody else has written."""
     if copy.startswith(data) or differs_slightly(data, copy):
         return True
     try:
@@ -117,6 +121,12 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         if entries["version"] != _VERSION:
             raise LogDirectoryError(f"{path} has version {entries['version']!r}; only {_VERSION} is known")
         node_id, directory_id = BrokerId(int(entries["node.id"])), decode_uuid(entries["directory.id"])
+        if entries.get(_FORMAT_KEY) != _FORMAT:
+            raise LogDirectoryError(
+                f"{folder} was written by another version of Klamm, in a format that this one cannot read. Nothing was "
+                "changed. To keep the records, run `klamm backup` with that version, and `klamm restore` into a new "
+                "cluster. Otherwise set log.dirs to a new directory"
+            )
         of_broker = decode_uuid(entries[_BROKER_DIRECTORY_ID]) if _BROKER_DIRECTORY_ID in entries else None
         siblings = tuple(
             (decode_uuid(key.removeprefix(_SIBLING)), unquote(path))

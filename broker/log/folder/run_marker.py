@@ -31,7 +31,6 @@ logger = logging.getLogger(__name__)
 
 RUN_MARKER: Final = ".klamm_run"
 _VERSION: Final = 0
-_OLDER_KEYS: Final = frozenset({"version", "brokerEpoch", "bootId"})
 
 
 class MarkedRun(NamedTuple):
@@ -39,7 +38,6 @@ class MarkedRun(NamedTuple):
 
     broker_epoch: BrokerEpoch | None = None  # None: the logs may be incomplete
     kept_power: bool = False  # the machine has not been off since
-    is_older_version: bool = False  # it knew neither summaries nor the checked checkpoint
 
 
 class RunMarker:
@@ -59,13 +57,12 @@ class RunMarker:
         """Reads the marker of the last process. :raises OSError: the disk failed."""
         try:
             content = json.loads(read_small_file(self._file_system, self._path))
-            is_older = content.keys() == _OLDER_KEYS
             if content["version"] != _VERSION or content["bootId"] != self._file_system.boot_id():
-                return MarkedRun(is_older_version=is_older)
-            if not is_older and content["lockFile"] != self._file_system.file_id(self._lock_path):
+                return MarkedRun()
+            if content["lockFile"] != self._file_system.file_id(self._lock_path):
                 logger.warning("data_folder_is_a_copy path=%s", self._path)
                 return MarkedRun(kept_power=True)
-            return MarkedRun(BrokerEpoch(int(content["brokerEpoch"])), True, is_older)
+            return MarkedRun(BrokerEpoch(int(content["brokerEpoch"])), kept_power=True)
         except (FileNotFoundError, CorruptFileError, ValueError, KeyError, TypeError, AttributeError, OverflowError):
             return MarkedRun()
 

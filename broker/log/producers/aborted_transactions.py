@@ -200,8 +200,8 @@ class AbortedTransactions:
         """The indexes that must be synced before the recovery point passes their entries."""
         return [index for index in self._indexes if not index.synced]
 
-    def load(self, base_offset: int, end_offset: int, checksum: int | None) -> None:
-        """Loads the index of the next segment. `checksum` is from its summary; None if it has none.
+    def load(self, base_offset: int, end_offset: int, checksum: int) -> None:
+        """Loads the index of the next segment. `checksum` is from its summary.
 
         :raises CorruptFileError: the file is damaged or missing. :raises OSError: the disk failed.
         """
@@ -209,7 +209,7 @@ class AbortedTransactions:
             return
         index = self._new(base_offset)
         index.load(end_offset)
-        if checksum not in (None, index.checksum):
+        if checksum != index.checksum:
             raise CorruptFileError(
                 f"{self._path(base_offset)} {'has a wrong checksum' if index.size else 'is missing'}"
             )

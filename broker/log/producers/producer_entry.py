@@ -28,7 +28,7 @@ _COUNT: Final = struct.Struct(">i")
 _ENTRY: Final = struct.Struct(">qhiqiqiq")
 _EARLIER: Final = struct.Struct(">qb")
 _BATCH: Final = struct.Struct(">iqiq")
-_FORGOTTEN: Final = -1  # in place of a number of batches; an earlier version of this code skips it
+_FORGOTTEN: Final = -1  # in place of a number of batches
 
 
 class ProducedBatch(Value):
@@ -148,7 +148,7 @@ def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None]:
                 producers[producer_id].batches.append(batch)
     for producer_id, batch in last_batches.items():
         producers[producer_id].batches.append(batch)
-    # Kafka writes them in no order, and an earlier version of this code in that of their first batches.
+    # Kafka writes them in no order.
     if any(batch.last_offset > following.last_offset for batch, following in pairwise(last_batches.values())):
         for producer_id, _ in sorted(last_batches.items(), key=lambda item: item[1].last_offset):
             producers.move_to_end(producer_id)

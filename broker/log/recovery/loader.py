@@ -394,8 +394,7 @@ class _Loader:
         # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the folder's checkpoint.
         starts = [entry.start_offset for entry in self._epochs_on_disk[:1]] + ([] if known is None else [known])
         start = max(*starts, last_run.deleted_below) if starts else first
-        # Older versions emptied a log and let it begin later without a mark.
-        if start < first and (not last_run.had_no_summaries or any(segment.size for segment in segments)):
+        if start < first:
             # A full disk may have its segments deleted before even a mark can be written.
             is_deleted = any(start <= base < first for base in self._offsets[LOG_SUFFIX + DELETED_SUFFIX])
             if not is_deleted or last_run.clean or self._gaps.allowed:
@@ -541,8 +540,6 @@ class _Loader:
             path = segment.summary_path
             if not self._has(path) and not segment.size:
                 return following is None and self._trust_empty(segment)
-            if not self._has(path) and last_run.had_no_summaries:
-                return self._trust_without_summary(segment, following)
             if isinstance(summary, CorruptFileError):
                 raise summary
             if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
@@ -570,17 +567,6 @@ class _Loader:
     def _trust_empty(self, segment: Segment) -> bool:
         segment.start_indexes()
         self._end_offset = segment.base_offset
-        return True
-
-    def _trust_without_summary(self, segment: Segment, following: int | None) -> bool:
-        """:raises CorruptFileError: the index of aborted transactions is damaged."""
-        end = self._recovery.end_if_plausible(segment)
-        if end is None or following not in (None, end) or self._checkpoint is None:
-            return False
-        self._aborted.load(segment.base_offset, end, None)
-        self._aborts_loaded.add(segment.base_offset)
-        self._runs += runs_of(self._checkpoint.between(segment.base_offset, end), end)
-        self._end_offset = end
         return True
 
     def _ends_log(self, segment: Segment, damage: DamagedRange) -> bool:

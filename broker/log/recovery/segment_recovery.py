@@ -7,17 +7,15 @@ from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from ....proto.errors import KafkaError
 from ....proto.identifiers import Offset
-from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch
+from ....proto.records.batch import TRANSACTIONAL_FLAG
 from ..epoch_cache import EpochCache
-from ..errors import CorruptFileError
 from ..offset_gaps import OffsetGaps, lacks_records
 from ..producers.open_transactions import AbortMarker
 from ..producers.producer_snapshots import ProducerSnapshots, replay_batch
 from ..producers.producer_state import ProducerStates
 from ..segments.segment import Segment
-from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan, is_damage
+from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
 from .epoch_recovery import EpochRun
 
 _NEVER: Final = 2**63
@@ -111,49 +109,6 @@ class SegmentRecovery:
             gaps=self._gaps,
             gaps_end=self._gaps_end if end_offset is None else None,
         )
-
-    def end_if_plausible(self, segment: Segment) -> int | None:
-        """For a segment that an older version has written without a summary; to read them all would take hours.
-
-        Returns its end offset if its indexes and the epoch checkpoint fit its ends, and the starts of its epochs.
-        """
-        try:
-            segment.check_index_ends()
-            segment.load_largest()
-            end_offset = self._end_of_last_batches(segment)
-            if end_offset is None:
-                return None
-            for _, start_offset in self._checkpoint.between(segment.base_offset, end_offset):
-                for _, header in segment.headers(segment.position_before(start_offset)):
-                    is_within = max(header.base_offset, self._log_start_offset) < start_offset < header.next_offset
-                    if is_within or not self._has_its_epoch(header):
-                        return None
-                    if header.base_offset >= start_offset:
-                        break
-        except (CorruptFileError, KafkaError):
-            return None
-        except OSError as error:
-            if not is_damage(error):
-                raise
-            return None
-        return end_offset
-
-    def _end_of_last_batches(self, segment: Segment) -> int | None:
-        indexed = segment.offset_index.last()
-        end, position = segment.base_offset, 0 if indexed is None else indexed[1]
-        for data, at in segment.scan(position):
-            header = check_batch(data, at)
-            follows = header.base_offset == end or (self._gaps and header.base_offset > end)
-            fits = follows if indexed is None else header.last_offset == indexed[0]
-            if not fits or not self._has_its_epoch(header) or header.newest_timestamp > segment.largest[0]:
-                return None
-            end, position, indexed = header.next_offset, position + header.size_bytes, None
-        return end if position == segment.size else None
-
-    def _has_its_epoch(self, header: RecordBatchHeader) -> bool:
-        epoch = self._checkpoint.epoch_for_offset(header.last_offset)
-        is_hidden = epoch is None and header.last_offset < self._log_start_offset
-        return is_hidden or epoch == header.partition_leader_epoch
 
     def recover(self, segment: Segment, end_offset: int | None) -> ScannedSegment:
         """Reads a segment, and rebuilds its indexes in memory. Its file stays as it is."""

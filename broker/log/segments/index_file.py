@@ -32,8 +32,7 @@ class IndexFile:
         # Bytes of `_entries` that are in the file, which is never longer. -1: there is no file, or another index owns
         # it.
         self._written = -1
-        self._last_in_file: tuple[int, ...] | None = None  # while nothing is loaded
-        self._checksum: int | None = None  # of the file; None if an older version wrote it, and it was never loaded
+        self._checksum: int | None = None  # of the file; None if there is no file that this index knows
         self.synced = True  # nothing was written since the last sync
 
     def successor(self) -> Self:
@@ -69,7 +68,6 @@ class IndexFile:
         """Drops all entries, and ignores the content of the file."""
         self._entries = bytearray()
         self._written = -1
-        self._last_in_file = None
         self._empty_file()
 
     def _empty_file(self) -> None:
@@ -82,33 +80,17 @@ class IndexFile:
     def _load(self) -> None:
         is_known_empty = self._checksum is not None and not self._written  # as in most logs with few records
         data = bytearray() if is_known_empty else bytearray(self._read())
-        if self._checksum is None:
-            self._check(data)
-            self._checksum = crc32c(data)
         self._entries = data
         self._written = len(data)
-        self._last_in_file = None
 
     def _read(self) -> bytes:
         try:
             data = read_small_file(self._file_system, self.path)
         except FileNotFoundError as error:
             raise CorruptFileError(f"{self.path} is missing") from error
-        if self._checksum is not None and crc32c(data) != self._checksum:
+        if crc32c(data) != self._checksum:
             raise CorruptFileError(f"{self.path} has a wrong checksum")
         return data
-
-    def _check(self, data: bytearray) -> None:
-        """For a file without a checksum: its length and both ends. Errors in between show when an entry is used."""
-        if len(data) % self.entry.size:
-            raise CorruptFileError(f"{self.path} holds {len(data)} bytes, not a multiple of {self.entry.size}")
-        if data and not self._ends_in_order(
-            self.entry.unpack_from(data), self.entry.unpack_from(data, len(data) - self.entry.size), len(data)
-        ):
-            raise CorruptFileError(f"{self.path} is not in order")
-
-    def _ends_in_order(self, first: tuple[int, ...], last: tuple[int, ...], size: int) -> bool:
-        return min(first) >= 0 and (size == self.entry.size or (first[0] < last[0] and first[1] < last[1]))
 
     def expect(self, size: int, checksum: int) -> None:
         """Takes what a summary says of the file. :raises CorruptFileError: it is missing or has another size."""
@@ -139,32 +121,8 @@ class IndexFile:
         """Has the next `write_out` replace the whole file. The entries must be loaded."""
         self._written = -1
 
-    def check_file(self) -> None:
-        """Checks the file without loading it. :raises CorruptFileError: it is missing or is not an index."""
-        status = self._file_system.status(self.path)
-        if status is None:
-            raise CorruptFileError(f"{self.path} is missing")
-        size, width = status.size, self.entry.size
-        if size % width:
-            raise CorruptFileError(f"{self.path} holds {size} bytes, not a multiple of {width}")
-        if size:
-            descriptor = self._file_system.open(self.path)
-            try:
-                ends = self._file_system.pread(descriptor, width, 0) + self._file_system.pread(
-                    descriptor, width, size - width
-                )
-            except OSError as error:
-                raise CorruptFileError(f"{self.path} cannot be read: {error.strerror}") from error
-            finally:
-                self._file_system.close(descriptor)
-            self._last_in_file = self.entry.unpack_from(ends, width)
-            if not self._ends_in_order(self.entry.unpack_from(ends), self._last_in_file, size):
-                raise CorruptFileError(f"{self.path} is not in order")
-
     def last_entry(self) -> tuple[int, ...] | None:
-        """Returns the two numbers of the last entry, or None. Does not load the file if it was checked."""
-        if self._entries is None and self._last_in_file is not None:
-            return self._last_in_file
+        """Returns the two numbers of the last entry, or None."""
         entries = self.loaded
         return self.entry.unpack_from(entries, len(entries) - self.entry.size) if entries else None
 

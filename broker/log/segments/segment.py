@@ -315,24 +315,6 @@ class Segment:
             self._largest = self.time_index.last()
         return self._largest
 
-    def check_index_ends(self) -> None:
-        """Checks that the index files fit the log file. :raises CorruptFileError: they do not, or are missing."""
-        self.offset_index.check_file()
-        self.time_index.check_file()
-        last = self.offset_index.last()
-        if last is not None and last[1] >= self.size:
-            raise CorruptFileError(f"{self.offset_index.path} points past the end of the log")
-        if last is None and self.size > self._interval:
-            raise CorruptFileError(f"{self.offset_index.path} is empty")
-        if self.size > HEADER_SIZE and self.time_index.last_entry() is None:
-            # That is valid if no record has a timestamp, but rare enough to rebuild the index. (The size is compared
-            # because compaction leaves only one batch without records of many segments.)
-            raise CorruptFileError(f"{self.time_index.path} is empty")
-
-    def load_largest(self) -> None:
-        """Reads `largest` from the checked index file now, so that retention does not need the index later."""
-        self._largest = self.time_index.last()
-
     def write_indexes(self, *, final: bool) -> None:
         """Writes the index files. `final` adds the largest timestamp first, for a segment that no longer grows."""
         if final and self.size:

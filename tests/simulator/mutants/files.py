@@ -30,7 +30,7 @@ MUTANTS: Final = (
         "A start takes a missing first segment for the work of retention.",
         "The replica has a later log start than anybody asked for, and never gets the records back.",
         (40, 45),
-        (rewrite(_Loader, "_find_start", ("if start < first and", "if False and")),),
+        (rewrite(_Loader, "_find_start", ("if start < first:", "if False:")),),
         damage=("segments",),
     ),
     Mutant(
@@ -38,7 +38,7 @@ MUTANTS: Final = (
         "A start believes a `.txnindex` without its checksum, and takes a missing one for a segment without aborts.",
         "Consumers with read_committed get aborted records.",
         (40, 45, "T3", "T18"),
-        (rewrite(AbortedTransactions, "load", ("if checksum not in (None, index.checksum):", "if False:")),),
+        (rewrite(AbortedTransactions, "load", ("if checksum != index.checksum:", "if False:")),),
         damage=("files",),
     ),
 )

@@ -20,7 +20,7 @@ def exit_code(folder: Path) -> int:
     return asyncio.run(run(config, log_dir_lost=False))
 
 
-@pytest.mark.parametrize("content", ["", "version=1\nnode.id=7\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"])
+@pytest.mark.parametrize("content", ["", "version=1\nklamm.format=1\nnode.id=7\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"])
 def test_a_log_folder_that_is_damaged_or_another_brokers_waits_for_a_human(tmp_path: Path, content: str) -> None:
     (tmp_path / META_PROPERTIES).write_text(content)
     assert exit_code(tmp_path) == 2
@@ -30,7 +30,9 @@ def test_a_log_folder_that_cannot_be_had_now_may_be_had_later(tmp_path: Path) ->
     (tmp_path / "file").write_text("")
     assert exit_code(tmp_path / "file" / "data") == 1
     (tmp_path / "file").rename(tmp_path / META_PROPERTIES)
-    (tmp_path / META_PROPERTIES).write_text("# Klamm\nversion=1\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n")
+    (tmp_path / META_PROPERTIES).write_text(
+        "# Klamm\nversion=1\nklamm.format=1\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
+    )
     lock = RealFileSystem().lock(str(tmp_path / LOCK))
     assert exit_code(tmp_path) == 1
     os.close(lock)

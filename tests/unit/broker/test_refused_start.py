@@ -19,6 +19,7 @@ from klamm.broker.config import BrokerConfig
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.claim import FolderClaim
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.server import BrokerServer
 from klamm.cluster.process.file_system import RealFileSystem
@@ -169,15 +170,14 @@ def test_two_brokers_that_start_in_one_new_folder(tmp_path: Path) -> None:
         third.take()
 
 
-def test_a_folder_of_an_older_version_is_this_brokers(folder: Path) -> None:
-    path = folder / "meta.properties"
-    older = path.read_text().replace("# Klamm\n", "#\n")
-    path.write_text(older)
-    manager = LogManager.open(folder, node_id=NODE, clock=SystemClock())
-    assert manager.cluster_id == CLUSTER_ID
-    assert [str(log.topic_partition) for log in manager.logs.values()] == ["orders-0"]
-    asyncio.run(manager.shutdown())
-    assert path.read_text() == older
+@pytest.mark.parametrize("line", ["", "klamm.format=2\n"], ids=["older", "newer"])
+def test_a_folder_in_another_format_is_refused_and_left_as_it_is(folder: Path, line: str) -> None:
+    content = (folder / "meta.properties").read_text().replace("klamm.format=1\n", line)
+    write_meta_properties(RealFileSystem(), str(folder), content.encode())
+    before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+    with pytest.raises(LogDirectoryError, match=r"another version of Klamm.*klamm backup"):
+        LogManager.open(folder, node_id=NODE, clock=SystemClock())
+    assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 
 
 def test_folders_of_others_inside_the_log_folder_stay_as_they_are(folder: Path) -> None:

@@ -123,7 +123,7 @@ def test_t14_the_decisions_of_a_new_coordinator_are_later_whatever_their_numbers
 
 
 def test_markers_without_a_number_end_any_transaction_and_leave_the_numbers_alone(log: PartitionLog) -> None:
-    """Those of operators, and of brokers with an earlier version of this code."""
+    """Such as those of operators."""
     end(log, 7, coordinator_epoch=3, decision=10)
     for sequence in range(2):
         write(log, 7, b"a", sequence=sequence)

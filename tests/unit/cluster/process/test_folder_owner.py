@@ -9,8 +9,7 @@ import pytest
 from klamm.cluster.process.folder_owner import describe_kafka, describe_other_owner, is_klamms, parse_meta_properties
 
 DIRECTORY = "directory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
-OLDER_KLAMM = f"#\nversion=1\nnode.id=1\n{DIRECTORY}cluster.id=Some22CharactersOfIdAA\n"
-KLAMM = OLDER_KLAMM.replace("#\n", "# Klamm\n")
+KLAMM = f"# Klamm\nversion=1\nnode.id=1\n{DIRECTORY}cluster.id=Some22CharactersOfIdAA\n"
 KAFKA = f"#\n#Sun Dec 20 22:10:25 UTC 2026\ncluster.id=2yzt6ZzrTWqJMcXHTbpsOg\n{DIRECTORY}node.id=1\nversion=1\n"
 ZOOKEEPER = "#\n#Sun Dec 20 22:10:25 UTC 2020\nbroker.id=3\nversion=0\n"
 
@@ -29,11 +28,10 @@ class Disk:
     ("text", "whose"),
     [
         (KLAMM, None),
-        (OLDER_KLAMM, None),
-        (OLDER_KLAMM.replace("cluster.id=Some22CharactersOfIdAA\n", ""), None),
+        (KLAMM.replace("cluster.id=Some22CharactersOfIdAA\n", ""), None),
         (KAFKA, "node 1 of the Apache Kafka cluster 2yzt6ZzrTWqJMcXHTbpsOg"),
         (ZOOKEEPER, "node 3 of Apache Kafka"),
-        (OLDER_KLAMM.replace("#\n", ""), "node 1 of the Apache Kafka cluster Some22CharactersOfIdAA"),
+        (KLAMM.replace("# Klamm\n", ""), "node 1 of the Apache Kafka cluster Some22CharactersOfIdAA"),
         ("", None),
         ("no properties", None),
         (KLAMM[:40], None),
@@ -41,7 +39,7 @@ class Disk:
 )
 def test_who_has_written_meta_properties(text: str, whose: str | None) -> None:
     assert describe_kafka(text) == whose
-    assert is_klamms(text) is ("Klamm" in text or text.startswith("#\nversion"))
+    assert is_klamms(text) is ("Klamm" in text)
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -756,42 +755,3 @@ def test_rule_40_a_young_log_gets_its_topic_id_back_from_the_metadata() -> None:
     assert manager.logs[KEY].log_end_offset == 10
     disk.crash()
     assert opened(disk).logs[KEY].log_end_offset == 10
-
-
-# -- older versions
-
-
-def as_an_older_version_leaves_it(disk: FakeFileSystem, *, keeps_new_files: bool = False) -> None:
-    marker = json.loads(disk.contents()[RUN_MARKER])
-    del marker["lockFile"]
-    disk.overwrite(RUN_MARKER, json.dumps(marker).encode())
-    for path in [path for path in disk.files if path.endswith((".summary", ".copy", "klamm-checkpoint", ".start"))]:
-        disk.overwrite(path, _history("clean")[1].get(path) if keeps_new_files else None)
-
-
-@pytest.mark.parametrize("stop", ["clean", "killed"])
-@pytest.mark.parametrize("keeps_new_files", [False, True], ids=["upgrade", "second upgrade"])
-def test_the_folder_of_an_older_version_is_accepted(stop: str, keeps_new_files: bool) -> None:
-    expected, disk = served(opened(stopped(stop))), stopped(stop)
-    as_an_older_version_leaves_it(disk, keeps_new_files=keeps_new_files)
-    manager = opened(disk)
-    assert (served(manager), reports_clean(manager), list(manager.rebuilt.take())) == (expected, True, [])
-    assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
-    for path in [path for path in disk.files if path.endswith(".txnindex")]:
-        disk.overwrite(path, None)
-    assert served(opened(disk)) == expected
-
-
-@pytest.mark.parametrize("damage", ["indexes", "epoch", "segment"])
-def test_rule_40_damage_is_found_in_the_folder_of_an_older_version_too(damage: str) -> None:
-    expected, disk = served(opened(stopped("clean"))), stopped("clean")
-    as_an_older_version_leaves_it(disk)
-    if damage == "segment":
-        lose_segment(disk, segments_of(disk, "c")[1])
-        assert ranges(opened(disk).logs[COMPACTED_KEY])
-        return
-    if damage == "epoch":
-        disk.overwrite("/data/t-0/leader-epoch-checkpoint", b"0\n1\n1 2\n")
-    for path in [path for path in disk.files if path.endswith("index") and damage == "indexes"]:
-        disk.overwrite(path, None)
-    assert served(opened(disk)) == expected

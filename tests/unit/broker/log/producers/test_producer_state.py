@@ -177,7 +177,7 @@ def test_rule_17_a_restart_and_a_follower_forget_the_same_producers(
 def test_a_snapshot_of_too_many_in_another_order_keeps_who_wrote_last(
     states: States, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An earlier version had no maximum, and wrote producers in the order of their first batches."""
+    """Kafka has no maximum, and writes producers in any order."""
     for producer_id in (10, 11, 12):
         states.produce(0, producer_id=producer_id)
     states.produce(1, producer_id=10)
